@@ -4,25 +4,25 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raftmap::backup::BackupSummary;
-use raftmap::state::Discarded;
 use raftmap::stopped::{CheckReport, Finding, StoppedError, check};
-use raftmap_log::OpenError;
+use raftmap_log::{IDENTITY_FILE, OpenError};
 use serde_json::json;
 
-use super::backup_file::BackupFile;
+use super::check_backups::{self, Folder};
 use super::exit::{self, Failure};
-use super::{output, restore};
+use super::output;
 
 const EXAMPLES: &str = "\
 Examples:
     raftmap check data
   A backup, which may be compressed with gzip or zstd:
     raftmap check shop.backup.gz
+  All backups in a folder, each with its cluster, time and number of keys:
+    raftmap check /mnt/backups
   As JSON:
     raftmap check data --json";
 
-/// Check a backup, or the data directory of a stopped server
+/// Check a backup, a folder of backups, or the data directory of a stopped server
 ///
 /// Reads every block of the log and every row of the state machine, and changes nothing. Damage that the next
 /// start repairs without a loss, such as a half-written batch after a crash, is reported as repairable. Exits
@@ -31,7 +31,7 @@ Examples:
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Check {
-    /// Data directory, backup file, or - for a backup on standard input
+    /// Data directory, backup file, folder of backups, or - for a backup on standard input
     #[arg(value_name = "DIR", required_unless_present = "data")]
     dir: Option<PathBuf>,
 
@@ -48,9 +48,15 @@ impl Check {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let dir = self.dir.or(self.data).unwrap_or_default();
         if dir.as_os_str() == "-" || dir.metadata().is_ok_and(|found| !found.is_dir()) {
-            return check_backup(&dir, self.json);
+            return check_backups::one(&dir, self.json);
         }
-        let report = check(&data_directory(&dir), &env::temp_dir()).map_err(failure)?;
+        let data = data_directory(&dir);
+        if !data.join(IDENTITY_FILE).exists()
+            && let Some(folder) = Folder::of(&data)
+        {
+            return folder.check(self.json);
+        }
+        let report = check(&data, &env::temp_dir()).map_err(failure)?;
         if self.json {
             output::json(&as_json(&report))?;
         } else {
@@ -63,28 +69,6 @@ impl Check {
             false => Err(Failure::Damaged(format!("{}: damaged", dir.display()))),
         }
     }
-}
-
-fn check_backup(path: &Path, as_json: bool) -> Result<(), Failure> {
-    let checked = BackupFile::open(path)?.read(Discarded).map(|(summary, _)| summary);
-    if let (Err(Failure::Damaged(reason)), true) = (&checked, as_json) {
-        output::json(&json!({ "whole": false, "file": path, "problem": reason }))?;
-    }
-    let BackupSummary { header, keys, bytes, digest } = checked?;
-    let (revision, digest) = (header.position.index.0, format!("{digest:032x}"));
-    if as_json {
-        return output::json(&json!({
-            "whole": true,
-            "file": path,
-            "revision": revision,
-            "keys": keys,
-            "bytes": bytes,
-            "xxh3": digest,
-            "made_at_ms": header.made_at_ms,
-        }));
-    }
-    let (keys, origin) = (output::counted(keys, "key"), restore::describe(&header));
-    output::line(&format!("{}: ok: revision {revision}, {keys}, {origin}\nxxh3 {digest}", path.display()))
 }
 
 /// The data directory that a user means, who may name the `--data-dir` of `raftmap etcd`.

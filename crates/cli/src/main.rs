@@ -38,6 +38,8 @@ mod bench;
 mod cas;
 mod certs;
 mod check;
+mod check_backups;
+mod cluster_label;
 mod cluster_time;
 mod completions;
 mod config;

@@ -51,18 +51,25 @@ impl Limits {
         if features.has_large_writes() { ordinary.of_imports().value_bytes_max } else { self.value_bytes_max }
     }
 
-    /// Servers name their limits only when they refuse a request. An empty key makes sure that they do.
-    pub(crate) async fn of(client: &Client) -> Result<Self, Failure> {
-        let limit = async |key_bytes: usize, value_bytes: usize| {
-            let expected = Expected::Value(vec![0; value_bytes].into());
-            match client.txn().when(vec![b'k'; key_bytes], expected).when("", Expected::Absent).await {
-                Err(error) if error.cause().code == Some(Code::TOO_LARGE) => {
-                    Ok(usize::try_from(error.cause().limit).ok())
-                }
-                Err(error) if error.cause().code != Some(Code::INVALID) => Err(Failure::of_read(error)),
-                _ => Ok(None),
+    /// The limit that a key or value of this size exceeds, if any. Servers name their limits only when they refuse a
+    /// request. An empty key makes sure that they do.
+    pub(crate) async fn exceeded_by(
+        client: &Client,
+        key_bytes: usize,
+        value_bytes: usize,
+    ) -> Result<Option<usize>, Failure> {
+        let expected = Expected::Value(vec![0; value_bytes].into());
+        match client.txn().when(vec![b'k'; key_bytes], expected).when("", Expected::Absent).await {
+            Err(error) if error.cause().code == Some(Code::TOO_LARGE) => {
+                Ok(usize::try_from(error.cause().limit).ok())
             }
-        };
+            Err(error) if error.cause().code != Some(Code::INVALID) => Err(Failure::of_read(error)),
+            _ => Ok(None),
+        }
+    }
+
+    pub(crate) async fn of(client: &Client) -> Result<Self, Failure> {
+        let limit = |key_bytes, value_bytes| Self::exceeded_by(client, key_bytes, value_bytes);
         let key_bytes_max = limit(KEY_BYTES_CEILING + 1, 0).await?.unwrap_or(KEY_BYTES_CEILING);
         let mut fitting = RequestLimits::default().value_bytes_max;
         while fitting < VALUE_BYTES_CEILING {

@@ -127,9 +127,10 @@ impl<'a> Comparison<'a> {
         let (mut saved, mut current, mut hash, mut lease) = (None, None, None, 0);
         if let Some((record, keys)) = then {
             saved = Some(keys.content(&record, |_| Ok(())).await?);
+            let later = now.as_ref().map(|(record, _)| record);
             match map.is_versioned() {
                 true => lease = self.backup.lease_of(&key)?,
-                false => hash = self.backup.expiring_hash(map, &record, self.time.now_ms())?,
+                false => hash = self.backup.hash(map, &record, later, self.time.now_ms())?,
             }
         }
         if let Some((record, keys)) = now {

@@ -15,6 +15,7 @@ use raftmap_state::{
 use tempfile::TempDir;
 
 use crate::backup_file::BackupFile;
+use crate::cluster_label::ClusterLabel;
 use crate::exit::Failure;
 
 const FOLDER_PREFIX: &str = "raftmap-revert-";
@@ -49,9 +50,13 @@ impl Loaded {
         Ok(Self { summary, reader: machine.reader(), _machine: machine, _folder: folder })
     }
 
-    /// Returns hashes as a server with this limit does, so that equal ones compare as equal.
-    pub(super) fn read_hashes_as(&mut self, value_bytes_max: usize) {
+    /// Returns hashes up to this size as one value, so that many fit into a request.
+    pub(super) fn join_hashes_up_to(&mut self, value_bytes_max: usize) {
         self.reader = self.reader.clone().with_value_limit(value_bytes_max);
+    }
+
+    pub(super) fn cluster(&self) -> ClusterLabel {
+        ClusterLabel::of_backup(&self.summary.header, self.reader.records().cluster_identity())
     }
 
     pub(super) fn maps(&self) -> Result<Vec<MapName>, Failure> {
@@ -75,13 +80,14 @@ impl Loaded {
         Ok((found.ok_or_else(|| unusable_copy("a key is missing"))?, cursor))
     }
 
-    pub(super) fn expiring_hash(
+    pub(super) fn hash(
         &self,
         map: &MapName,
         key: &Record,
+        later: Option<&Record>,
         now_ms: u64,
     ) -> Result<Option<SavedHash>, Failure> {
-        SavedHash::of(&self.reader, map, key, now_ms).map_err(unusable_copy)
+        SavedHash::of(&self.reader, map, key, later, now_ms).map_err(unusable_copy)
     }
 
     /// The lease of a key of the map `etcd`; 0 if it has none.

@@ -25,14 +25,16 @@ use self::loaded::{Loaded, only};
 use self::plan::{Counts, Plan, Selection, Step};
 use self::write::{Outcome, Writer};
 use crate::backup_file::BackupFile;
+use crate::cluster_label::ClusterLabel;
 use crate::cluster_time::ClusterTime;
 use crate::confirm::confirm;
 use crate::connect::ConnectArgs;
 use crate::encoding::Encoding;
 use crate::exit::{self, Failure};
+use crate::import::batches::BATCH_BYTES_MAX;
 use crate::import::features::{Features, Limits};
 use crate::output::{self, counted};
-use crate::{map_notes, restore};
+use crate::{check_backups, map_notes};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -108,10 +110,12 @@ impl Revert {
             if self.all_maps {
                 self.connect.refuse_map()?;
             }
-            let client = self.connect.bulk_client().await?;
+            // The plan holds only for the cluster that it was made for.
+            let client = self.connect.bulk_client().await?.pinned();
             let maps = self.maps(&client, &backup).await?;
             if let Some(ordinary) = maps.iter().find(|map| !map.is_versioned()) {
-                backup.read_hashes_as(Limits::of(&client.map(ordinary.as_str())).await?.value_bytes_max);
+                let limit = Limits::exceeded_by(&client.map(ordinary.as_str()), 1, BATCH_BYTES_MAX).await?;
+                backup.join_hashes_up_to(limit.unwrap_or(BATCH_BYTES_MAX));
             }
             let (only_missing, removes_newer) = (self.only_missing, self.remove_newer);
             let selection =
@@ -129,7 +133,7 @@ impl Revert {
         }
         let comparison = &Comparison::new(backup, client, time.unwrap_or_else(ClusterTime::of_this_machine));
         let (plan, steps) = Plan::of(comparison, selection).await?;
-        self.show(backup, &plan)?;
+        self.show(backup, &ClusterLabel::of_running(client).await?, &plan)?;
         let mut outcome = Outcome { counts: plan.counts, ..Outcome::default() };
         if plan.writes > 0 {
             if !self.yes {
@@ -179,14 +183,11 @@ impl Revert {
             .collect()
     }
 
-    fn show(&self, backup: &Loaded, plan: &Plan) -> Result<(), Failure> {
-        let (header, counts) = (&backup.summary.header, plan.counts);
-        let mut lines = vec![format!(
-            "{}: revision {}, {}",
-            self.file.display(),
-            header.position.index,
-            restore::describe(header)
-        )];
+    fn show(&self, backup: &Loaded, running: &ClusterLabel, plan: &Plan) -> Result<(), Failure> {
+        let (mut source, counts) = (backup.cluster(), plan.counts);
+        source.learn_name(running);
+        let mut lines =
+            vec![format!("{}: {}", self.file.display(), check_backups::describe(&backup.summary, &source))];
         lines.extend(self.list(&plan.samples, plan.writes));
         lines.extend(plan.unknown.iter().map(|key| format!("  ? {}", self.encoding.show(key))));
         let newer = match (self.remove_newer, self.only_missing) {
@@ -209,6 +210,11 @@ impl Revert {
             lines.push(format!(
                 "warning: this sets back {} with an expiry time, so a lock can return to its earlier holder; --only-missing avoids that",
                 counted(plan.expiring, "key")
+            ));
+        }
+        if source.differs_from(running) {
+            lines.push(format!(
+                "warning: the backup is from another cluster: from {source}, but this is {running}"
             ));
         }
         crate::backup::report(!self.json, &lines.join("\n"))

@@ -1,4 +1,4 @@
-//! Tells whether a hash differs from an earlier state only by fields that have expired or were renewed since.
+//! Tells whether a hash differs from an earlier state only in its layout, or by fields that have expired or were renewed.
 
 use bytes::{Buf, Bytes};
 use raftmap::state::{DiskEngine, ElementView, ElementsId, MapName, Reader, Record, StateError};
@@ -20,7 +20,8 @@ pub struct SavedHash {
 }
 
 impl SavedHash {
-    /// `None` unless the record is that of a hash with expiring fields.
+    /// `None` if comparing bytes is enough: unless the record is the header of a hash, and has expiring fields or
+    /// another layout than the `later` one.
     ///
     /// # Errors
     /// If the state cannot be read.
@@ -28,9 +29,14 @@ impl SavedHash {
         state: &Reader<DiskEngine>,
         map: &MapName,
         Record { key, value, .. }: &Record,
+        later: Option<&Record>,
         now_ms: u64,
     ) -> Result<Option<Self>, StateError> {
-        if Kind::of(value) != Some(Kind::Hash) || due_ms(value).is_none() {
+        let header = parse_header(value);
+        let has_rows =
+            matches!(header, Some((Type::Collection(Kind::Hash), Layout::Rows | Layout::Extended)));
+        if !has_rows || (due_ms(value).is_none() && later.is_none_or(|it| parse_header(&it.value) == header))
+        {
             return Ok(None);
         }
         let view = state.open_element_view()?;

@@ -89,8 +89,41 @@ fn after_all_disks_are_lost_the_last_backup_is_still_the_good_one() {
     shop.run("raftmap put heartbeat 1").text();
     shop.logged(1, "the first backup waits");
     let shown = shop.run("raftmap revert backups/* --all-maps --yes").text();
+    assert!(shown.contains("from another cluster: from shop ("), "{shown}");
     assert!(shown.ends_with("reverted 50 keys\n"), "{shown}");
     assert_eq!(files(&shop.path("backups")), good);
+}
+
+#[test]
+fn the_list_of_a_folder_and_the_preview_name_the_cluster_of_each_backup() {
+    let (shop, other) = (Shop::start(1), OneServer::start());
+    shop.run("mkdir all && raftmap put a 1 && raftmap put b 1 && raftmap backup --out - | gzip > all/own")
+        .text();
+    other.run("put a 2").text();
+    other.run(&format!("backup --as operator --out {}", shop.path("all/foreign").display())).text();
+    fs::copy(
+        concat!(env!("CARGO_MANIFEST_DIR"), "/../raftmap/tests/backup/version-1.backup"),
+        shop.path("old"),
+    )
+    .unwrap();
+    for (file, cluster, is_other) in
+        [("all/own", "shop (", false), ("all/foreign", "local (", true), ("old", "", true)]
+    {
+        let shown = String::from_utf8(shop.run(&format!("raftmap revert {file} --all")).out).unwrap();
+        assert!(shown.contains(&format!(", cluster {cluster}")) && shown.contains(" UTC"), "{shown}");
+        assert_eq!(shown.contains("another cluster"), is_other, "{shown}");
+    }
+    let list = shop.run(
+        "touch all/notes all/next.backup.partial; raftmap check all | awk 'NR > 1 {print $1, $5, $6, $8}'",
+    );
+    assert!(list.err.contains("and 1 more"), "{list:?}");
+    assert_eq!(list.text(), "shop UTC 2 all/own\nlocal UTC 1 all/foreign\n");
+    let list = shop.run("touch all/empty.backup; raftmap check all --json");
+    assert_eq!(
+        serde_json::from_slice::<serde_json::Value>(&list.out).unwrap()["backups"][1]["cluster"],
+        "local"
+    );
+    assert!(list.failure(6).contains("empty.backup"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
+use raftmap_torture::{Shim, SystemFault};
 use serde_json::json;
 
 use crate::etcd_client::server_with_etcd_port;
@@ -249,9 +250,31 @@ fn large_collections_come_back_over_a_slow_link() {
     let (gate, one) = Gate::with_arguments(&REDIS);
     let payload = "x".repeat(1_100_000);
     (0..16).for_each(|job| _ = redis_reply(&one, &format!("hset job:{job} data {payload}")));
+    // Servers return this one as one value, but it is written in parts.
+    redis_reply(&one, &format!("hset medium a {0} b {0}", &payload[..60_000]));
     text(&one, BACKUP);
     redis_reply(&one, "flushall");
     // All jobs together take longer than any request may.
     gate.run_slowly(&mut command(&one, "revert saved --all --yes --timeout-ms 5000"), 2_000).text();
-    assert!(text(&one, "revert saved --all").contains("16 keys: unchanged"));
+    assert!(text(&one, "revert saved --all").contains("17 keys: unchanged"));
+    redis_reply(&one, "hset medium a 1");
+    gate.run_slowly(&mut command(&one, "revert saved medium --yes --timeout-ms 8000"), 100).text();
+    assert_eq!(redis_all(&one, "hstrlen medium a"), ["60000"]);
+}
+
+#[test]
+fn the_clock_of_the_operator_does_not_decide_what_has_expired() {
+    let one = OneServer::start();
+    let shim = Shim::build(&one.folder.path().join("faults")).unwrap();
+    for line in ["put session cart --ttl 1h", BACKUP, "export --out lines.jsonl"] {
+        text(&one, line);
+    }
+    for line in ["revert saved --all --yes", "import lines.jsonl"] {
+        text(&one, "del session");
+        let mut ahead = command(&one, line);
+        shim.preload("operator", &mut ahead).unwrap();
+        shim.inject("operator", SystemFault::Clock(2 * 3_600_000)).unwrap();
+        run(&mut ahead).text();
+        assert_eq!(text(&one, "get session"), "cart", "{line}");
+    }
 }
