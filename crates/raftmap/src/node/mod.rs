@@ -111,6 +111,7 @@ struct Shared {
     /// For people: see `SummaryResponse.cluster`.
     cluster_name: String,
     key_counter: KeyCounter,
+    directory_size: tallies::DirectorySize,
     backups: watch::Sender<Backups>,
     addresses: Arc<AddressBook>,
     limits: RequestLimits,

@@ -113,6 +113,7 @@ fn connect(
         identity: identity.clone(),
         cluster_name: cluster_name(config, identity),
         key_counter: super::tallies::KeyCounter::new(),
+        directory_size: super::tallies::DirectorySize::new(&config.data_dir),
         backups: watch::Sender::default(),
         addresses,
         limits: config.limits,

@@ -18,7 +18,7 @@ use crate::runtime::StateHandle;
 const PAUSE_FACTOR: u32 = 50;
 /// A count that is faster than this is repeated for each call.
 const CHEAP: Duration = Duration::from_millis(20);
-/// How long a call waits for a count that it has started.
+/// How long a call waits for a count or a measurement that it has started.
 const WAIT: Duration = Duration::from_millis(500);
 /// Each page has a view of its own, so that a long count keeps no old data.
 const PAGE_KEYS: u32 = 10_000;
@@ -26,7 +26,7 @@ const PAGE_BYTES: u64 = 1 << 20;
 
 impl Node {
     pub(super) async fn summarize(&self, applied: LogIndex) -> v1::SummaryResponse {
-        let count = self.count_keys(applied).await;
+        let (count, bytes) = tokio::join!(self.count_keys(applied), self.shared.directory_size.bytes(WAIT));
         let age =
             |count: Count| if count.applied == applied { Duration::ZERO } else { count.began.elapsed() };
         let backups = self.shared.backups.borrow().clone();
@@ -35,8 +35,7 @@ impl Node {
             cluster: self.shared.cluster_name.clone(),
             keys: count.map(|count| count.keys),
             keys_age_ms: count.map(age).map_or(0, millis),
-            // The newest rows are only in the log.
-            bytes: self.state_bytes().max(self.shared.state.get().engine.copy_bytes()),
+            bytes,
             backup_every_ms: millis(backups.every),
             backup_age_ms: backups.age().map(millis),
             backup_failure: backups.failure.unwrap_or_default(),

@@ -48,9 +48,9 @@ impl StateHandle {
         self.engine.usage()
     }
 
-    /// Approximate size on disk.
+    /// Approximate size on disk, with the newest rows, which are only in the log so far.
     pub(crate) fn bytes(&self) -> u64 {
-        self.engine.disk_bytes()
+        self.engine.disk_bytes().max(self.engine.copy_bytes())
     }
 }
 

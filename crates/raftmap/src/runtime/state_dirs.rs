@@ -3,6 +3,7 @@
 
 use std::fs::{self, File};
 use std::io;
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use raftmap_raft::StateId;
@@ -104,6 +105,11 @@ impl StateDirs {
         self.lost().into_iter().flatten().map(|path| bytes_in(&path)).sum()
     }
 
+    /// The disk space of the whole data directory.
+    pub(crate) fn total_bytes(&self) -> u64 {
+        bytes_in(&self.data_dir)
+    }
+
     fn lost(&self) -> io::Result<Vec<PathBuf>> {
         Ok(self
             .numbers(LOST)?
@@ -151,12 +157,15 @@ impl StateDirs {
     }
 }
 
+/// The disk space of a folder, as `du` counts it.
 fn bytes_in(folder: &Path) -> u64 {
+    let own_bytes = |found: fs::Metadata| found.blocks() * 512;
     let bytes = |entry: fs::DirEntry| {
         let found = entry.metadata().ok()?;
-        Some(if found.is_dir() { bytes_in(&entry.path()) } else { found.len() })
+        Some(if found.is_dir() { bytes_in(&entry.path()) } else { own_bytes(found) })
     };
-    fs::read_dir(folder).into_iter().flatten().flatten().filter_map(bytes).sum()
+    let inside = fs::read_dir(folder).into_iter().flatten().flatten().filter_map(bytes);
+    fs::metadata(folder).map_or(0, own_bytes) + inside.sum::<u64>()
 }
 
 #[cfg(test)]
@@ -169,14 +178,14 @@ mod tests {
         let (dirs, state) = (StateDirs::new(folder.path()), StateId(0));
         let fill = || {
             fs::create_dir_all(dirs.path(state).join("tree")).unwrap();
-            fs::write(dirs.path(state).join("tree/table"), [0; 100]).unwrap();
+            fs::write(dirs.path(state).join("tree/table"), vec![1; 1 << 20]).unwrap();
         };
         fill();
         dirs.set_aside(state).unwrap();
         fill();
-        assert_eq!((dirs.lost_bytes(), bytes_in(folder.path())), (100, 200));
+        assert_eq!((dirs.lost_bytes() >> 20, dirs.total_bytes() >> 20), (1, 2));
         dirs.empty(state).unwrap();
-        assert!(bytes_in(folder.path()) == 0 && dirs.exists(state).unwrap() && !dirs.is_suspect().unwrap());
+        assert!(dirs.total_bytes() < 1 << 20 && dirs.exists(state).unwrap() && !dirs.is_suspect().unwrap());
     }
 
     #[test]
