@@ -4,6 +4,7 @@ mod bench;
 mod client;
 mod failover;
 mod full_disks;
+mod quiet;
 mod rights;
 mod sizes;
 mod upgrades;
