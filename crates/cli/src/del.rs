@@ -57,7 +57,7 @@ impl Request for Del {
                 let message = "--prefix is empty: that would delete every key";
                 return Err(Failure::Usage(message.to_owned()));
             }
-            let (deleted, revision) = delete_all(to.client().await?, prefix).await?;
+            let (deleted, revision) = delete_all(&to.client().await?.pinned(), prefix).await?;
             if deleted == 0 {
                 to.note_if_named_map_is_empty().await?;
             }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use raftmap::survey::{self, Away, ClusterView, MemberView};
+use raftmap::survey::{Away, ClusterView, MemberView, Survey};
 use raftmap_client::MemberStatus;
 use raftmap_proto::v1::SummaryResponse;
 use raftmap_proto::v1::member::Role;
@@ -50,9 +50,10 @@ impl Request for Status {
         to.refuse_map()?;
         let (endpoints, security) = (to.options().endpoints()?, to.options().security()?);
         let timeout = to.options().timeout().min(TIMEOUT_MAX);
-        let (view, refusal) = survey::ask_with_refusal(endpoints, &security, timeout).await;
+        let survey = Survey::of(endpoints, &security, timeout).await;
+        let (summaries, Survey { view, refusal, .. }) = (survey.summaries().await, survey);
         let mut report = Report::new(&view);
-        report.add(&survey::summaries(&view, &security, timeout).await);
+        report.add(&summaries);
         if self.json {
             let json = serde_json::to_value(&report)
                 .map_err(|error| Failure::Failed(format!("the report cannot be written as JSON: {error}")))?;

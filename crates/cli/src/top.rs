@@ -4,8 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use raftmap::survey::{self, ClusterView, Watch};
-use raftmap_client::Security;
+use raftmap::survey::{Survey, Watch};
 use ratatui::crossterm::event::KeyCode;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::MissedTickBehavior;
@@ -60,10 +59,10 @@ impl Top {
             let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
             let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
             let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
-            let watch = Watch::start(&endpoints, security.clone(), interval);
+            let watch = Watch::start(&endpoints, security, interval);
             // A signal drops the view's future, which restores the terminal.
             tokio::select! {
-                quit = watch_until_quit(watch, security, Terminal::take()?) => quit,
+                quit = watch_until_quit(watch, Terminal::take()?) => quit,
                 _ = terminate.recv() => Err(Failure::Interrupted),
                 _ = interrupt.recv() => Err(Failure::Interrupted),
                 _ = hangup.recv() => Err(Failure::Interrupted),
@@ -72,27 +71,23 @@ impl Top {
     }
 }
 
-async fn watch_until_quit(
-    mut watch: Watch,
-    security: Security,
-    mut terminal: Terminal,
-) -> Result<(), Failure> {
+async fn watch_until_quit(mut watch: Watch, mut terminal: Terminal) -> Result<(), Failure> {
     let (mut history, last_action) = (History::new(Instant::now()), BTreeMap::new());
     let mut frames = tokio::time::interval(FRAME_INTERVAL);
     frames.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let summarize = async |view: ClusterView, pause| {
+    let summarize = async |survey: Survey, pause| {
         tokio::time::sleep(pause).await;
-        Summary::of(&survey::summaries(&view, &security, SUMMARY_INTERVAL).await, view.leader).text()
+        Summary::of(&survey.summaries().await, survey.view.leader).text()
     };
     let mut is_first = true;
-    let (mut summary, mut summarizing) = (None, Box::pin(summarize(ClusterView::default(), FRAME_INTERVAL)));
+    let (mut summary, mut summarizing) = (None, Box::pin(summarize(Survey::default(), FRAME_INTERVAL)));
     loop {
         tokio::select! {
             _ = frames.tick() => {}
             text = &mut summarizing => {
-                let view = watch.view();
-                let pause = if std::mem::replace(&mut is_first, view.members.is_empty()) { FRAME_INTERVAL } else { SUMMARY_INTERVAL };
-                (summary, summarizing) = (text, Box::pin(summarize(view, pause)));
+                let survey = watch.survey();
+                let pause = if std::mem::replace(&mut is_first, survey.view.members.is_empty()) { FRAME_INTERVAL } else { SUMMARY_INTERVAL };
+                (summary, summarizing) = (text, Box::pin(summarize(survey, pause)));
             }
             input = terminal.next() => match input {
                 None | Some(Input::Key(KeyCode::Char('q') | KeyCode::Esc)) => return Ok(()),

@@ -1,12 +1,14 @@
 //! Determines the state of a cluster by combining the status reports of its servers.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
 use raftmap_client::{
-    AccessRefusal, Client, MemberStatus, Security, SetupError, SetupFailure, StatusResponse,
+    AccessRefusal, Client, ClusterMark, MemberStatus, ReportedIdentity, Security, SetupError, SetupFailure,
+    StatusResponse,
 };
 use raftmap_proto::v1::SummaryResponse;
 use raftmap_proto::v1::member::Role;
@@ -114,40 +116,75 @@ impl MemberView {
 /// Requests the status of the servers at `endpoints`, then of those that they report. `timeout` applies to each of
 /// them.
 pub async fn ask(endpoints: &[String], security: &Security, timeout: Duration) -> ClusterView {
-    ask_with_refusal(endpoints, security, timeout).await.0
+    Survey::of(endpoints, security, timeout).await.view
 }
 
-/// Like [`ask`], and also returns the first refusal of access, with its text.
+/// The result of [`ask`], with what the commands need besides.
 #[doc(hidden)]
-pub async fn ask_with_refusal(
-    endpoints: &[String],
-    security: &Security,
-    timeout: Duration,
-) -> (ClusterView, Option<(AccessRefusal, String)>) {
-    let mut first_refusal = None;
-    let mut asked: Vec<String> = Vec::new();
-    let mut answers = Vec::new();
-    let mut silent = Vec::new();
-    let mut next = endpoints.to_vec();
-    // Two rounds suffice, since every member knows the addresses of all others.
-    for _ in 0..2 {
-        let round = join_all(next.iter().map(|endpoint| ask_one(endpoint, security, timeout))).await;
-        for (endpoint, result) in next.iter().zip(round) {
+#[derive(Default)]
+pub struct Survey {
+    pub view: ClusterView,
+    /// The first refusal of access, with its text.
+    pub refusal: Option<(AccessRefusal, String)>,
+    /// For the members that have responded. Their own addresses may lead elsewhere.
+    clients: BTreeMap<NodeId, Client>,
+}
+
+impl Survey {
+    /// See [`ask`].
+    pub async fn of(endpoints: &[String], security: &Security, timeout: Duration) -> Self {
+        let ask =
+            async |endpoint: &String| (endpoint.clone(), poll(&mut None, endpoint, security, timeout).await);
+        let mut responses = join_all(endpoints.iter().map(ask)).await;
+        let cluster = cluster_of(&responses, &ClusterMark::default());
+        // Two rounds suffice, since every member knows the addresses of all others.
+        let (_, learned) = Self::combine(&responses, &cluster);
+        responses.extend(join_all(learned.iter().map(ask)).await);
+        Self::combine(&responses, &cluster).0
+    }
+
+    /// Also returns the addresses of members that remain to be asked.
+    fn combine(responses: &[Response], cluster: &ClusterMark) -> (Self, Vec<String>) {
+        let (mut this, mut answers, mut silent) = (Self::default(), Vec::new(), Vec::new());
+        for (endpoint, result) in responses {
             match result {
-                Ok(answer) => answers.push(answer),
+                Ok(answer) if answer.mark.contradicts(cluster) => {
+                    silent.push((endpoint.clone(), "this address leads to another cluster".to_owned()));
+                }
+                Ok(Answer { status, client, .. }) => {
+                    this.clients.insert(NodeId(status.answered_by), client.clone());
+                    answers.push(status.clone());
+                }
                 Err(Silence { reason, refusal }) => {
-                    first_refusal = first_refusal.or_else(|| Some((refusal?, reason.clone())));
-                    silent.push((endpoint.clone(), reason));
+                    this.refusal = this.refusal.or_else(|| Some(((*refusal)?, reason.clone())));
+                    silent.push((endpoint.clone(), reason.clone()));
                 }
             }
         }
-        asked.append(&mut next);
-        next = unasked(&answers, &asked);
+        let asked: Vec<String> = responses.iter().map(|(endpoint, _)| endpoint.clone()).collect();
+        (Self { view: combine(&answers, silent), ..this }, unasked(&answers, &asked))
     }
-    (combine(&answers, silent), first_refusal)
+
+    /// Like [`summaries`], at the addresses at which the members have responded.
+    pub async fn summaries(&self) -> BTreeMap<NodeId, SummaryResponse> {
+        let summary = async |(id, client): (&NodeId, &Client)| Some((*id, client.summary().await.ok()?));
+        join_all(self.clients.iter().map(summary)).await.into_iter().flatten().collect()
+    }
 }
 
-/// Requests the summary of each member that has responded. Older versions give none.
+/// The cluster that most of the `given` endpoints lead to. A tie goes to the one `before`, then to the first endpoint.
+fn cluster_of(given: &[Response], before: &ClusterMark) -> ClusterMark {
+    let answers = given.iter().filter_map(|(_, result)| result.as_ref().ok());
+    let marks = answers.map(|answer| &answer.mark).filter(|mark| mark.is_certain());
+    let votes = |mark| marks.clone().filter(|other| !other.contradicts(mark)).count();
+    marks
+        .clone()
+        .min_by_key(|mark| (Reverse(votes(*mark)), mark.contradicts(before)))
+        .unwrap_or(before)
+        .clone()
+}
+
+/// Requests the summary of each member that has responded, at its own client address. Older versions give none.
 pub async fn summaries(
     view: &ClusterView,
     security: &Security,
@@ -163,7 +200,18 @@ pub async fn summaries(
     join_all(responding.map(summary)).await.into_iter().flatten().collect()
 }
 
+/// An address, and what came from it.
+type Response = (String, Result<Answer, Silence>);
+
+#[derive(Clone)]
+struct Answer {
+    status: StatusResponse,
+    mark: ClusterMark,
+    client: Client,
+}
+
 /// Why a server gave no status.
+#[derive(Clone)]
 struct Silence {
     reason: String,
     refusal: Option<AccessRefusal>,
@@ -176,22 +224,39 @@ pub struct Watch {
     responses: Arc<Mutex<Responses>>,
     tasks: JoinSet<()>,
     watched: Vec<String>,
+    /// Those of `watched` that were not learned.
+    given: Vec<String>,
+    cluster: ClusterMark,
 }
 
 /// The last response of each server, by address.
-type Responses = BTreeMap<String, Result<StatusResponse, String>>;
+type Responses = BTreeMap<String, Result<Answer, Silence>>;
 
 impl Watch {
     /// Monitors the servers at `endpoints`, and polls each one at the interval `every`. Call it within a tokio runtime.
     pub fn start(endpoints: &[String], security: Security, every: Duration) -> Self {
-        let mut this =
-            Self { security, every, responses: Arc::default(), tasks: JoinSet::new(), watched: Vec::new() };
+        let mut this = Self {
+            security,
+            every,
+            responses: Arc::default(),
+            tasks: JoinSet::new(),
+            watched: Vec::new(),
+            given: Vec::new(),
+            cluster: ClusterMark::default(),
+        };
         endpoints.iter().for_each(|endpoint| this.watch(endpoint.clone()));
         this
     }
 
     /// Adds a server.
     pub fn watch(&mut self, endpoint: String) {
+        if !self.given.contains(&endpoint) {
+            self.given.push(endpoint.clone());
+        }
+        self.start_polling(endpoint);
+    }
+
+    fn start_polling(&mut self, endpoint: String) {
         if self.watched.contains(&endpoint) {
             return;
         }
@@ -204,7 +269,7 @@ impl Watch {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 ticks.tick().await;
-                let answer = poll(&mut client, &endpoint, &security).await.map_err(|silence| silence.reason);
+                let answer = poll(&mut client, &endpoint, &security, WATCH_TIMEOUT).await;
                 locked(&responses).insert(endpoint.clone(), answer);
             }
         });
@@ -212,46 +277,51 @@ impl Watch {
 
     /// Returns the latest combined status. Newly reported members are monitored from then on.
     pub fn view(&mut self) -> ClusterView {
-        let responses = locked(&self.responses).clone();
-        let answers: Vec<_> = responses.values().flatten().cloned().collect();
-        let failed = |(endpoint, result): (String, Result<_, String>)| Some((endpoint, result.err()?));
-        let silent = responses.into_iter().filter_map(failed).collect();
-        for address in unasked(&answers, &self.watched) {
-            self.watch(address);
-        }
-        combine(&answers, silent)
+        self.survey().view
+    }
+
+    /// Like [`Self::view`].
+    #[doc(hidden)]
+    pub fn survey(&mut self) -> Survey {
+        let responses: Vec<Response> = locked(&self.responses).clone().into_iter().collect();
+        let given =
+            self.given.iter().filter_map(|given| responses.iter().find(|(endpoint, _)| endpoint == given));
+        self.cluster = cluster_of(&given.cloned().collect::<Vec<_>>(), &self.cluster);
+        let (survey, learned) = Survey::combine(&responses, &self.cluster);
+        learned.into_iter().for_each(|address| self.start_polling(address));
+        survey
     }
 }
 
 /// Time limit for the response to a poll.
 const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
+#[expect(deprecated, reason = "the public types here contain the messages of the protocol")]
 async fn poll(
     client: &mut Option<Client>,
     endpoint: &str,
     security: &Security,
-) -> Result<StatusResponse, Silence> {
-    let connected = match client {
-        Some(client) => client,
-        None => client.insert(connect(endpoint, security, WATCH_TIMEOUT).await?),
-    };
-    status_of(connected).await
-}
-
-#[expect(deprecated, reason = "the public types here contain the messages of the protocol")]
-async fn status_of(client: &Client) -> Result<StatusResponse, Silence> {
-    client.status().await.map_err(|error| Silence {
+    timeout: Duration,
+) -> Result<Answer, Silence> {
+    let silence = |error: raftmap_client::Error| Silence {
         reason: error.cause().to_string(),
         refusal: AccessRefusal::of(error.cause()),
-    })
+    };
+    let client = match client {
+        // After an upgrade, the identity must be known of all servers at once.
+        Some(client) if client.cluster_mark().identity == ReportedIdentity::Absent => {
+            client.cluster_identity().await.map_err(silence)?;
+            client
+        }
+        Some(client) => client,
+        None => client.insert(connect(endpoint, security, timeout).await?),
+    };
+    let status = client.status().await.map_err(silence)?;
+    Ok(Answer { status, mark: client.cluster_mark(), client: client.pinned() })
 }
 
 fn locked(responses: &Mutex<Responses>) -> MutexGuard<'_, Responses> {
     responses.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-async fn ask_one(endpoint: &str, security: &Security, timeout: Duration) -> Result<StatusResponse, Silence> {
-    status_of(&connect(endpoint, security, timeout).await?).await
 }
 
 /// Connects to a single server.

@@ -18,10 +18,10 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use raftmap::front::console_page;
-use raftmap_client::{HttpConnection, Security, explain_certificate_dates};
+use raftmap_client::{Client, HttpConnection, Security, explain_certificate_dates};
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Mutex, OnceCell, OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::super::exit::Failure;
@@ -34,6 +34,9 @@ const REQUEST_BYTES_MAX: usize = 96 << 20;
 
 /// The timeout for reading the headers of a request. Browsers send them without delay.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How long a server may take to say which cluster it belongs to.
+const IDENTITY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The open port. It closes when this is dropped.
 pub(crate) struct ConsoleProxy {
@@ -50,6 +53,8 @@ struct ProxyState {
     /// The index of the endpoint in use.
     endpoint_index: AtomicUsize,
     connection: Mutex<Option<Arc<HttpConnection>>>,
+    /// Decides which cluster the console stays with.
+    client: OnceCell<Client>,
 }
 
 impl ConsoleProxy {
@@ -65,7 +70,14 @@ impl ConsoleProxy {
             .map_err(|error| Failure::Failed(format!("cannot read random numbers: {error}")))?;
         let token = BASE64URL_NOPAD.encode(&random);
         let (endpoint_index, connection) = (AtomicUsize::new(0), Mutex::new(None));
-        let state = Arc::new(ProxyState { token, endpoints, security, endpoint_index, connection });
+        let state = Arc::new(ProxyState {
+            token,
+            endpoints,
+            security,
+            endpoint_index,
+            connection,
+            client: OnceCell::new(),
+        });
         let accepting = tokio::spawn(accept(listener, Arc::clone(&state)));
         Ok(Self { address, state, _accepting: AbortOnDropHandle::new(accepting) })
     }
@@ -148,6 +160,24 @@ impl ProxyState {
         Ok(response)
     }
 
+    /// Whether one of several endpoints belongs to another cluster. `None`: it refuses or does not respond, which the
+    /// page finds out and shows.
+    async fn leads_elsewhere(&self, endpoint: &str) -> Option<bool> {
+        if self.endpoints.len() == 1 {
+            return Some(false);
+        }
+        let builder = |endpoints: Vec<String>| {
+            Client::builder(endpoints, self.security.clone()).timeout(IDENTITY_TIMEOUT)
+        };
+        let own = self.client.get_or_try_init(|| builder(self.endpoints.clone()).connect()).await.ok()?;
+        let found = builder(vec![endpoint.to_owned()]).discover(false).connect().await.ok()?.cluster_mark();
+        if found.contradicts(&own.cluster_mark()) {
+            // A call lets the client notice that its cluster was upgraded or replaced.
+            let _unreachable = own.cluster_identity().await;
+        }
+        Some(found.contradicts(&own.cluster_mark()))
+    }
+
     /// Returns the open connection, or connects to the next server that can be reached.
     async fn connection(&self) -> Result<Arc<HttpConnection>, String> {
         let mut connection = self.connection.lock().await;
@@ -159,6 +189,9 @@ impl ProxyState {
             let endpoint =
                 &self.endpoints[self.endpoint_index.load(Ordering::Relaxed) % self.endpoints.len()];
             match HttpConnection::open(endpoint, &self.security).await {
+                Ok(_) if self.leads_elsewhere(endpoint).await == Some(true) => {
+                    reasons.push(format!("{endpoint}: this address leads to another cluster"));
+                }
                 Ok(opened) => return Ok(Arc::clone(connection.insert(Arc::new(opened)))),
                 Err(error) => {
                     let error = error.to_string();

@@ -167,7 +167,7 @@ impl Export {
         let began = Instant::now();
         let mut sink = Sink::create(self.out.as_deref(), self.force)?;
         let (written, maps) = self.connect.block_on(async {
-            let client = self.connect.client().await?;
+            let client = self.connect.client().await?.pinned();
             // The first line names the columns, and a pipe cannot start again.
             if marks == Marks::NotYet && !sink.restart()? && has_formula(&client, &range, self.encoding).await? {
                 lines.marks = Marks::InColumn;

@@ -200,7 +200,7 @@ impl Import {
         let new_copy = || {
             let databases = if self.connect.map()?.is_empty() { Databases::All } else { Databases::First };
             self.connect.block_on(async {
-                let client = self.connect.bulk_client().await?;
+                let client = self.connect.bulk_client().await?.pinned();
                 Ok(RedisCopy::new(
                     Features::of(&client).await?,
                     Limits::of(&client.map("")).await?,
@@ -253,7 +253,7 @@ impl Import {
         file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
 
         let counts = block_on_all_cores(self.connect.with_explanation(async {
-            let client = self.connect.bulk_client().await?;
+            let client = self.connect.bulk_client().await?.pinned();
             let client = map.as_ref().map_or(client.clone(), |map| client.map(map));
             let members = client.cluster_members().await.map_err(Failure::of_read)?;
             features::check(&client, !self.connect.map()?.is_empty(), needed).await?;

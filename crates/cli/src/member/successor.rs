@@ -61,7 +61,7 @@ pub(super) async fn add(
             "server {other} is about to replace server {lost}: first run `raftmap member remove {other}`"
         )));
     }
-    if peer_address == old.peer_address && responds(connect, old).await? {
+    if peer_address == old.peer_address && responds(connect, &client, old).await? {
         return Err(Failure::Failed(format!(
             "server {lost} is running: stop it first, or name the address of its successor"
         )));
@@ -85,13 +85,17 @@ async fn leader_lacks(client: &Client, known: &Members, id: NodeId) -> Result<bo
     Ok(is_leader && status.members.iter().all(|it| it.id != id.0))
 }
 
-async fn responds(connect: &ConnectArgs, member: &Member) -> Result<bool, Failure> {
+async fn responds(connect: &ConnectArgs, cluster: &Client, member: &Member) -> Result<bool, Failure> {
     let addresses = std::slice::from_ref(&member.client_address);
     let builder = &Client::builder(addresses, connect.security()?).discover(false);
     let ask = |timeout| async move {
-        builder.clone().timeout(timeout).connect().await.map_err(drop)?.cluster_status().await.map_err(drop)
+        let client = builder.clone().timeout(timeout).connect().await.map_err(drop)?;
+        let status = client.cluster_status().await.map_err(drop)?;
+        Ok::<_, ()>(
+            status.responded_by == member.id && !client.cluster_mark().contradicts(&cluster.cluster_mark()),
+        )
     };
-    Ok(ask_unless_stopped(addresses, ask).await.is_ok_and(|status| status.responded_by == member.id))
+    Ok(ask_unless_stopped(addresses, ask).await.unwrap_or(false))
 }
 
 async fn certify(connect: &ConnectArgs, client: &Client, server: &ServerAddresses) -> Result<(), Failure> {

@@ -77,6 +77,31 @@ fn call(address: &str, name: &str, headers: &[(&str, &str)]) -> (u16, String) {
 }
 
 #[test]
+fn a_console_with_the_endpoints_of_two_clusters_stays_with_one() {
+    let start = |line: &str| {
+        let mut command = raftmap();
+        command.args(line.split(' '));
+        Running::start(command)
+    };
+    let mut servers = Vec::from([(); 2].map(|()| {
+        let mut dev = start("dev --port 0 --redis-port 0 --etcd-port 0");
+        (dev.wait_for("A server is ready at ").split(". ").next().unwrap().to_owned(), dev)
+    }));
+    let mut console =
+        start(&format!("console --no-open --insecure --endpoints {},{}", servers[0].0, servers[1].0));
+    let (address, token) = address_and_token(&format!("http://{}", console.wait_for("http://")));
+    let members = || call(&address, "Cluster/Members", &[("authorization", &format!("Bearer {token}"))]);
+    let (_, chosen) = members();
+    servers.remove(servers.iter().position(|(address, _)| chosen.contains(address)).unwrap()).1.interrupt();
+    wait_until("the console has tried the other endpoint", || {
+        let (status, body) = members();
+        assert_eq!(status, 503, "{body}");
+        body.contains("another cluster")
+    });
+    servers.remove(0).1.interrupt();
+}
+
+#[test]
 fn a_development_server_serves_local_programs_and_its_console() {
     let mut command = raftmap();
     command.args(["dev", "--port", "0"]);

@@ -40,6 +40,7 @@ mod formation;
 mod full_disks;
 mod health;
 mod http2;
+mod identity;
 mod large_values;
 mod lives;
 mod members;

@@ -1,0 +1,181 @@
+//! A client stays with its cluster. The servers run without TLS and with equal names, so only their identities differ.
+
+use std::path::Path;
+use std::process::{Child, Stdio};
+use std::time::Duration;
+
+use raftmap::local_cluster::free_loopback_addresses;
+use raftmap::survey;
+use raftmap_client::{Client, HttpConnection, Operation, Security};
+
+use crate::backups::{raftmap, run, temp_file};
+use crate::support::load::{must_get, must_put};
+use crate::support::until;
+
+const PATIENCE: Duration = Duration::from_secs(60);
+
+struct Server {
+    process: Child,
+    folder: tempfile::TempDir,
+}
+
+impl Server {
+    /// `setup` is `init` or `restore` with the cluster's name. `members` have the form of `--member`.
+    async fn start(setup: &[&str], id: &str, members: &[String], listen: &str) -> Self {
+        let (folder, data) = temp_file("data");
+        let mut command = raftmap();
+        command.args(setup).args(["--id", id, "--data"]).arg(&data);
+        command.args(members.iter().flat_map(|member| ["--member", member]));
+        run(command, 0).await;
+        let mut serve = raftmap();
+        serve
+            .args(["serve", "--insecure", "--stop-with-stdin", "--client-listen", listen, "--data"])
+            .arg(data);
+        Self { process: serve.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap(), folder }
+    }
+
+    /// A cluster of one that listens at one address and may advertise another, as behind a forwarded port.
+    async fn alone(setup: &[&str], listen: &str, advertised: &str) -> Self {
+        let [peer] = addresses();
+        Self::start(setup, "1", &[format!("1={peer},{advertised}")], listen).await
+    }
+
+    /// Stops the server, and makes a backup of its data.
+    async fn save(&mut self, file: &Path) {
+        self.kill();
+        let mut command = raftmap();
+        command.args(["recover", "--yes", "--out"]).arg(file).arg(self.folder.path().join("data"));
+        run(command, 0).await;
+    }
+
+    fn kill(&mut self) {
+        self.process.kill().unwrap();
+        self.process.wait().unwrap();
+    }
+
+    async fn three(listen: &[String; 3]) -> Vec<Self> {
+        let peers = (1..).zip(addresses::<3>()).zip(listen);
+        let members: Vec<_> = peers.map(|((id, peer), client)| format!("{id}={peer},{client}")).collect();
+        let servers = ["1", "2", "3"].into_iter().zip(listen);
+        futures::future::join_all(servers.map(|(id, listen)| Self::start(NEW, id, &members, listen))).await
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
+
+const NEW: &[&str] = &["init", "--cluster", "same"];
+
+fn addresses<const N: usize>() -> [String; N] {
+    let free = free_loopback_addresses(N).unwrap();
+    std::array::from_fn(|at| free[at].to_string())
+}
+
+async fn connect(endpoints: &str) -> Client {
+    Client::builder([endpoints], Security::Insecure).timeout(PATIENCE).connect().await.unwrap()
+}
+
+async fn command(endpoints: &str, arguments: &[&str]) -> String {
+    let mut command = raftmap();
+    command.args(arguments).args(["--insecure", "--endpoints", endpoints]);
+    run(command, 0).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_learned_address_that_leads_to_another_cluster_is_not_used() {
+    let [local, forwarded] = addresses();
+    let _near = Server::alone(NEW, &local, &local).await;
+    let neighbor = connect(&local).await;
+    must_put(&neighbor, "mine", "1").await;
+    // The client connects while the cluster forms.
+    let far = Server::alone(NEW, &forwarded, &local).await;
+    let client = connect(&forwarded).await;
+    client.clear().await.unwrap();
+    for n in 0..20 {
+        must_put(&client, &format!("theirs/{n}"), "2").await;
+        assert_eq!(client.get("mine").stale().await.unwrap(), None);
+    }
+    command(&forwarded, &["put", "command", "3"]).await;
+    let status = command(&forwarded, &["status"]).await;
+    assert!(status.contains("21 keys"), "{status}");
+
+    // The server checks, too: behind a proxy, one connection can lead to both clusters.
+    let identity = format!("{:032x}", client.cluster_identity().await.unwrap().unwrap());
+    let headers = [("content-type", "application/json"), ("raftmap-cluster", &identity)];
+    let headers = headers.into_iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap()));
+    let connection = HttpConnection::open(&local, &Security::Insecure).await.unwrap();
+    let response =
+        connection.post("/raftmap.v1.Map/DropMap".parse().unwrap(), headers.collect(), "{}".into()).await;
+    assert!(String::from_utf8_lossy(response.unwrap().body()).contains("another cluster"));
+
+    drop(far);
+    client.put("late", "4").timeout(Duration::from_secs(1)).await.unwrap_err();
+    assert_eq!(command(&local, &["count"]).await.trim(), "1");
+    assert!(must_get(&neighbor, "mine").await.is_some());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_a_restored_or_new_cluster_calls_continue_mirrors_start_again_and_locks_are_lost() {
+    let ([address], (folder, first)) = (addresses(), temp_file("first"));
+    let second = folder.path().join("second");
+    let mut server = Server::alone(NEW, &address, &address).await;
+    let client = connect(&address).await;
+    must_put(&client, "key/saved", "1").await;
+    let mut lock = client.lock("lock").ttl(10 * PATIENCE).acquire().await.unwrap();
+    let mirror = client.mirror("key/").await.unwrap();
+    let mut identities = vec![client.cluster_identity().await.unwrap().unwrap()];
+
+    let restore = ["restore", first.to_str().unwrap(), "--cluster", "restored"];
+    let restore_the_restored = ["restore", second.to_str().unwrap(), "--cluster", "same"];
+    for (round, setup) in [&restore[..], &restore, &restore_the_restored, NEW].into_iter().enumerate() {
+        let pinned = client.pinned();
+        match round {
+            0 => server.save(&first).await,
+            2 => server.save(&second).await,
+            _ => server.kill(),
+        }
+        server = Server::alone(setup, &address, &address).await;
+
+        client.put("at once", "2").await.unwrap();
+        tokio::time::timeout(PATIENCE, lock.lost()).await.expect("the lock is lost");
+        assert!(!lock.txn().then(Operation::put("key/guarded", "3")).await.unwrap().succeeded);
+        lock.release().await.unwrap();
+        assert!(!pinned.put("key/guarded", "3").await.unwrap_err().maybe_applied());
+        let key = format!("key/{round}");
+        lock = client.lock(key.clone()).ttl(10 * PATIENCE).acquire().await.unwrap();
+        until("the mirror has started again", async || mirror.get(&key)).await;
+        let present = ["key/saved", "key/0", "key/guarded"].map(|key| mirror.get(key).is_some());
+        assert_eq!(present, [setup != NEW, round == 0, false], "round {round}");
+        let identity = client.cluster_identity().await.unwrap().unwrap();
+        assert!(!identities.contains(&identity), "round {round}");
+        identities.push(identity);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_address_that_another_cluster_has_taken_is_avoided() {
+    let listen = addresses();
+    let mut servers = Server::three(&listen).await;
+    let clients = [connect(&listen[0]).await, connect(&listen.join(",")).await];
+    for client in &clients {
+        must_put(client, "key", "ours").await;
+        client.cluster_identity().await.unwrap().unwrap();
+    }
+    drop(servers.pop());
+    let [peer] = addresses();
+    let _stranger = Server::start(NEW, "3", &[format!("3={peer},{}", listen[2])], &listen[2]).await;
+    must_put(&connect(&listen[2]).await, "stranger", "1").await;
+    for client in clients.iter().cycle().take(40) {
+        must_put(client, "key", "ours").await;
+        assert_eq!(client.get("stranger").stale().await.unwrap(), None);
+    }
+    assert_eq!(command(&listen[2], &["count"]).await.trim(), "1");
+    for endpoints in [vec![listen[0].clone()], listen.iter().rev().cloned().collect()] {
+        let view = survey::ask(&endpoints, &Security::Insecure, PATIENCE).await;
+        assert_eq!(view.voters(), (3, 2), "{view:?}");
+        assert_eq!(view.members[2].silence.as_deref(), Some("this address leads to another cluster"));
+    }
+}
