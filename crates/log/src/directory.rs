@@ -32,7 +32,10 @@ pub const IDENTITY: &str = "identity";
 const IDENTITY_NEW: &str = "identity.new";
 /// The file that marks a data directory without an identity as incomplete.
 pub const UNFINISHED: &str = "init-unfinished";
-const FENCED: &str = "fenced";
+/// The folder in the root of a new ext4 volume. It belongs to the file system, and may be unreadable.
+pub const LOST_AND_FOUND: &str = "lost+found";
+/// The file that keeps servers from starting.
+pub const FENCED: &str = "fenced";
 const FENCED_NEW: &str = "fenced.new";
 const FENCED_BYTES_MAX: u64 = 4 << 10;
 const LOCK: &str = "lock";
@@ -47,7 +50,7 @@ pub(crate) fn hard_state_path(dir: &Path, group: GroupId) -> PathBuf {
 }
 
 /// The directory of a group.
-pub(crate) fn group_path(dir: &Path, group: GroupId) -> PathBuf {
+pub fn group_path(dir: &Path, group: GroupId) -> PathBuf {
     dir.join(format!("group-{group}"))
 }
 
@@ -171,7 +174,7 @@ fn check_empty<D: Disk>(disk: &D, dir: &Path) -> Result<(), InitError> {
     if names.iter().any(|name| name == UNFINISHED) {
         return Err(InitError::CutShort(path));
     }
-    match names.into_iter().next() {
+    match names.into_iter().find(|name| name != LOST_AND_FOUND) {
         Some(found) => Err(InitError::NotEmpty { path, found }),
         None => Ok(()),
     }

@@ -64,7 +64,10 @@ mod text_file;
 
 pub use crate::cut::Cut;
 pub use crate::damage::{Damage, DamageReason};
-pub use crate::directory::{IDENTITY as IDENTITY_FILE, UNFINISHED as UNFINISHED_FILE, fence};
+pub use crate::directory::{
+    FENCED as FENCED_FILE, IDENTITY as IDENTITY_FILE, LOST_AND_FOUND, UNFINISHED as UNFINISHED_FILE, fence,
+    group_path,
+};
 pub use crate::disk::locked::LockedFile;
 pub use crate::disk::read_only::ReadOnlyDisk;
 pub use crate::disk::real::RealDisk;

@@ -77,6 +77,7 @@ pub struct MemLock {
     path: PathBuf,
 }
 
+#[derive(Clone)]
 struct State {
     options: MemDiskOptions,
     rng: fastrand::Rng,
@@ -163,6 +164,15 @@ impl MemDisk {
         state.down = false;
         state.process += 1;
         Self { state: self.state.clone(), process: state.process }
+    }
+
+    /// Another disk with the same content, without planned faults, and on which no process runs.
+    #[must_use]
+    pub fn copy(&self) -> Self {
+        let mut state = self.state().clone();
+        state.faults.clear();
+        state.kill();
+        Self { state: Arc::new(Mutex::new(state)), process: self.process }
     }
 
     /// Drops all clean pages from the page cache, as under memory pressure.

@@ -355,6 +355,11 @@ impl Core {
         }
     }
 
+    pub(crate) fn flag_damaged(&mut self) {
+        self.damage = Damage::Damaged(DamageId(self.random_u64()));
+        self.write_hard_state();
+    }
+
     /// Clears the damaged flag: this node has recovered everything that it may have acknowledged. It may have forgotten
     /// a vote in this term, so it records a vote for `leader` and cannot give another one.
     pub(crate) fn clear_damage(&mut self, leader: Option<NodeId>) {

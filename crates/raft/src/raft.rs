@@ -57,6 +57,13 @@ impl Raft {
         }
     }
 
+    /// Before the first message: this node may have lost entries or votes, although its disk does not show that. The
+    /// only voter of a cluster must not call this, because no leader could repair it.
+    pub fn flag_damaged(&mut self) {
+        self.core.flag_damaged();
+        self.role = Role::follower(&mut self.core, None);
+    }
+
     /// After [`Input::InvalidateState`]: the state machine will not report the entries that it was applying.
     pub fn abandon_applying(&mut self) {
         self.core.abandon_applying();

@@ -120,6 +120,9 @@ pub enum Event {
     /// Whether clients watch a map on this server. Sent after each change; there are none at the start.
     #[doc(hidden)]
     Watched(bool),
+    /// The data directory is a copy that a leader must [repair](crate::copies::CopyStart::Repair). This event comes before
+    /// the first connection.
+    MayBeOldCopy,
     /// The server is about to stop. New requests are refused, and pending ones continue.
     ShutDown,
 }

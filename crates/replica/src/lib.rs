@@ -39,6 +39,7 @@
 //! |---|---|
 //! | `health.rs`, `digests.rs` | whether this server's state is valid, and what it may be used for |
 //! | `peers.rs`, `levels.rs` | which servers are refused, and which features the others support |
+//! | `copies/` | whether a process on a copy of a data directory may take part |
 //! | `formation.rs` | when a new server may vote, and when a new cluster forms |
 //! | `members.rs`, `member_call.rs` | which membership a request to add or remove a server leads to |
 //! | `limits.rs` | which requests are refused for lack of memory or disk space |
@@ -64,6 +65,7 @@ mod clock;
 mod cluster;
 mod compaction;
 mod config;
+pub mod copies;
 mod copying;
 mod digests;
 mod event;

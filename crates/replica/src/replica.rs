@@ -204,6 +204,7 @@ impl Replica {
             Event::StateDropped => self.state_dropped(),
             Event::TransferLeadership { to } => self.transfer_leadership(to),
             Event::Watched(is_watched) => self.raft.step(Input::Watched(is_watched)),
+            Event::MayBeOldCopy => self.raft.flag_damaged(),
             Event::ShutDown => {
                 self.limits.shut_down();
                 self.shut_down_waits();

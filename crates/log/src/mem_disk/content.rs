@@ -8,7 +8,7 @@ use crate::block::BLOCK_BYTES;
 type Block = Box<[u8]>;
 
 /// A file. Blocks that are in neither map are zero.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Content {
     len: u64,
     synced_len: u64,

@@ -32,7 +32,7 @@ impl Change {
 }
 
 /// All names, as programs see them and as they are on the disk.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Names {
     visible: BTreeMap<PathBuf, Node>,
     durable: BTreeMap<PathBuf, Node>,
