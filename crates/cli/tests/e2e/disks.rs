@@ -189,6 +189,8 @@ async fn an_older_copy_of_a_directory_is_updated_without_any_writes() {
     world.stop(id).await.unwrap();
     fs::remove_dir_all(&data).unwrap();
     fs::rename(&copy, &data).unwrap();
+    // As after the rollback of a volume, nothing shows that it is a copy.
+    let _not_recorded_yet = fs::remove_file(data.join("origin"));
 
     // Any leader may report it.
     let others = world.others(&[id]);

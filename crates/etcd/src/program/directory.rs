@@ -154,7 +154,7 @@ impl Directory {
     }
 
     /// Opens the data without changing it.
-    pub(super) fn look(&self) -> io::Result<Survivor> {
+    fn look(&self) -> io::Result<Survivor> {
         fs::create_dir_all(self.path.join(SCRATCH))?;
         Survivor::look(&self.own(), &self.path.join(SCRATCH)).map_err(io::Error::other)
     }

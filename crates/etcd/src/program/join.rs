@@ -5,16 +5,13 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::FutureExt;
-use raftmap::ReadAndWrite;
-use raftmap::api::Call;
-use raftmap::node::NodeId;
+use raftmap::node::{LOST_MAJORITY, NodeId, PeerReport};
 use raftmap::peers::{DescribeCluster, Security, ask_for_cluster};
 use raftmap_log::Identity;
 use serde::{Deserialize, Serialize};
 
 use super::found::{addresses, incarnation};
 use super::settings::Initial;
-use super::standing::Standing;
 use crate::cluster::members;
 use crate::shared::Shared;
 use crate::url::Url;
@@ -24,27 +21,14 @@ use crate::url::Url;
 pub const CANNOT_JOIN: &str = "cannot join the cluster";
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
 
 /// What a member says about its cluster, in JSON.
 #[derive(Debug, Deserialize, Serialize)]
-pub(super) struct Description {
-    /// The text of its own identity file.
-    identity: String,
-    /// Whether a majority has confirmed one since the question.
-    pub(super) has_leader: bool,
+struct Description {
+    #[serde(flatten)]
+    report: PeerReport,
     members: Vec<Member>,
-    #[serde(default)]
-    pub(super) standing: Option<Standing>,
-}
-
-impl Description {
-    /// What a member says while it waits on a copy of its directory.
-    pub(super) fn of_copy(standing: Option<Standing>) -> Bytes {
-        let description = Self { identity: String::new(), has_leader: false, members: Vec::new(), standing };
-        serde_json::to_vec(&description).unwrap_or_default().into()
-    }
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -55,17 +39,13 @@ struct Member {
     addresses: Vec<String>,
 }
 
-/// `of_copy`: how this member has started, if on a copy. Other copies need to hear the same until there is a leader.
-pub(super) fn describer(shared: &Arc<Shared>, of_copy: Option<Standing>) -> DescribeCluster {
+pub(super) fn describer(shared: &Arc<Shared>) -> DescribeCluster {
     let shared = Arc::downgrade(shared);
-    Box::new(move || describe(shared.clone(), of_copy).boxed())
+    Box::new(move || describe(shared.clone()).boxed())
 }
 
-async fn describe(shared: Weak<Shared>, of_copy: Option<Standing>) -> Result<Bytes, String> {
+async fn describe(shared: Weak<Shared>) -> Result<Bytes, String> {
     let shared = shared.upgrade().ok_or("it is stopping")?;
-    let raft = shared.node.replica_status().await.map_err(|failure| failure.reason)?.raft;
-    let standing =
-        of_copy.filter(|standing| standing.is_unchanged(&raft)).or_else(|| Standing::of_running(&raft));
     let members =
         members::all(&shared).await.map_err(|error| error.to_string())?.into_iter().map(|member| Member {
             id: member.id,
@@ -76,18 +56,12 @@ async fn describe(shared: Weak<Shared>, of_copy: Option<Standing>) -> Result<Byt
                 .filter_map(|url| Some(url.parse::<Url>().ok()?.address))
                 .collect(),
         });
-    let call = Call { request_id: String::new(), deadline: Instant::now() + CONFIRM_TIMEOUT, trace: None };
-    let description = Description {
-        identity: shared.node.identity().to_text(),
-        has_leader: shared.is_ready() && shared.node.confirm_read(call).await.is_ok(),
-        members: members.collect(),
-        standing,
-    };
+    let description = Description { members: members.collect(), report: shared.node.peer_report().await? };
     serde_json::to_vec(&description).map(Bytes::from).map_err(|error| error.to_string())
 }
 
 /// Asks the member at `address`, as the one at `own`.
-pub(super) async fn ask(security: &Security, address: &str, own: &str) -> Result<Description, String> {
+async fn ask(security: &Security, address: &str, own: &str) -> Result<Description, String> {
     let answer = ask_for_cluster(security, address, own).await?;
     serde_json::from_slice(&answer).map_err(|error| format!("its response is malformed: {error}"))
 }
@@ -145,7 +119,7 @@ pub(super) async fn existing_cluster(
 }
 
 fn identity(description: &Description, own: &Member) -> Result<Identity, String> {
-    let theirs = Identity::parse(&description.identity)
+    let theirs = Identity::parse(&description.report.identity)
         .map_err(|error| format!("another member has an unknown identity: {error}"))?;
     let founders = theirs.founding_members().to_vec();
     let is_founder = founders.iter().any(|founder| founder.node.0 == own.id);
@@ -171,7 +145,7 @@ fn identity(description: &Description, own: &Member) -> Result<Identity, String>
 pub(super) fn already_bootstrapped(id: NodeId) -> String {
     format!(
         "member {0:x} has already been bootstrapped, and its data is gone: run `etcdctl member remove {0:x}` and `etcdctl member add`, \
-         and start it with an empty data directory and --initial-cluster-state existing",
+         and start it with an empty data directory and --initial-cluster-state existing. {LOST_MAJORITY}",
         id.0
     )
 }

@@ -12,7 +12,6 @@ use raftmap::{Node, NodeConfig, NodeOptions, ReadAndWrite, peers};
 
 use super::directory::Directory;
 use super::listen::{self, Bound};
-use super::origin::{Origin, Start};
 use super::settings::{Retention, Settings};
 use super::{found, join, starting, tasks};
 use crate::auth::ReplicatedUsers;
@@ -28,8 +27,6 @@ pub struct Prepared {
     monitoring: Vec<Bound>,
     client_tls: Option<Security>,
     directory: Arc<Directory>,
-    origin: Origin,
-    start: Start,
 }
 
 /// The open ports of a server.
@@ -102,19 +99,12 @@ impl Prepared {
             listen.peer_urls.iter().map(listen::socket_address).collect::<Result<Vec<_>, _>>()?;
         addresses.sort();
         addresses.dedup();
-        let start = async {
-            let directory = prepare(settings, &security).await?;
-            let origin = Origin::of(&directory.own())
-                .map_err(|error| format!("cannot read {}: {error}", directory.own().display()))?;
-            let start = origin.wait(&directory, &security, (&addresses, &own.peer_urls[0].address)).await?;
-            Ok::<_, String>((directory, origin, start))
-        };
         let sockets: Vec<_> = clients.iter().chain(&monitoring).collect();
-        let (directory, origin, start) = starting::meanwhile(&sockets, client_tls.as_ref(), start).await?;
-        let may_be_old_copy = matches!(start, Start::Repaired);
+        let directory =
+            starting::meanwhile(&sockets, client_tls.as_ref(), prepare(settings, &security)).await?;
         (config.data_dir, config.peer_listen) = (directory.own(), addresses.remove(0));
-        options.etcd_trust = Some(EtcdTrust { security, more_peer_listen: addresses, may_be_old_copy });
-        Ok(Self { clients, monitoring, client_tls, directory, origin, start })
+        options.etcd_trust = Some(EtcdTrust { security, more_peer_listen: addresses });
+        Ok(Self { clients, monitoring, client_tls, directory })
     }
 
     /// The first TCP address for clients.
@@ -138,7 +128,7 @@ impl Prepared {
         config: ClientPortConfig,
         cores: NonZeroUsize,
     ) -> Result<Ports, String> {
-        let Self { clients, monitoring, client_tls, directory, origin, start } = self;
+        let Self { clients, monitoring, client_tls, directory } = self;
         let config = ClientPortConfig { streams_max: settings.streams_max, ..config };
         let users = Arc::new(ReplicatedUsers::new(node.clone(), settings.login, cores));
         let shared = Arc::new(Shared::new(
@@ -147,9 +137,7 @@ impl Prepared {
             Some(Arc::clone(&users)),
             &config,
         ));
-        let of_copy = if let Start::Together(standing) = start { Some(standing) } else { None };
-        node.describe_cluster_with(join::describer(&shared, of_copy));
-        shared.spawn(tasks::record_origin(Arc::clone(&shared), origin));
+        node.describe_cluster_with(join::describer(&shared));
         shared.spawn(tasks::watch_peers(Arc::clone(&shared)));
         if let Retention::Revisions(kept) = settings.retention {
             shared.spawn(tasks::compact(Arc::clone(&shared), kept));

@@ -1,4 +1,4 @@
-//! Answers probes while a member converts its data or waits for others, so that it is not restarted meanwhile.
+//! Answers probes while a member converts its data or waits to join, so that it is not restarted meanwhile.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use raftmap::api::Call;
 use raftmap::state::versioned::Request;
 
-use super::origin::Origin;
 use crate::shared::Shared;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
@@ -41,26 +40,6 @@ pub(super) async fn watch_peers(shared: Arc<Shared>) {
         }
         announced.retain(|id| connected.contains_key(id));
         shared.connected_since.send_replace(connected);
-        tokio::time::sleep(LOOK_EVERY).await;
-    }
-}
-
-/// Keeps the other voters in the file of `origin` current.
-pub(super) async fn record_origin(shared: Arc<Shared>, origin: Origin) {
-    let (node, mut recorded) = (&shared.node, None);
-    while let Ok(status) = node.replica_status().await {
-        let others = status
-            .membership
-            .all()
-            .into_iter()
-            .filter(|id| *id != status.raft.id && status.membership.is_voter(*id));
-        let others: Vec<_> = others.filter_map(|id| Some(node.addresses_of(id)?.peer_address)).collect();
-        if recorded.replace(others.clone()).as_ref() != Some(&others) {
-            let origin = origin.clone();
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(move || origin.record(&others)).await {
-                tracing::warn!(%error, "cannot record which data directory is the original: an earlier copy would not be noticed");
-            }
-        }
         tokio::time::sleep(LOOK_EVERY).await;
     }
 }

@@ -153,8 +153,6 @@ pub struct EtcdTrust {
     pub security: Security,
     /// Addresses besides [`NodeConfig::peer_listen`].
     pub more_peer_listen: Vec<SocketAddr>,
-    /// Whether the data directory may be an earlier copy, which lacks votes and entries that this server has promised.
-    pub may_be_old_copy: bool,
 }
 
 /// Why a node cannot start. The data is unchanged.

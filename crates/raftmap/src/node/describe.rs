@@ -12,12 +12,15 @@ use raftmap_state::LEVEL;
 
 use super::Node;
 use crate::VERSION;
+use crate::api::Failure;
 use crate::observe::health::Probe;
 use crate::observe::memory_bytes;
 use crate::peers::{DisconnectReason, PeerStatus};
 
 /// A server finds its leader, and applies its log again, well within this time.
 const START_TIME: Duration = Duration::from_secs(10);
+/// How long after a start the addresses of members are awaited instead of withheld.
+const ADMISSION_TIME: Duration = Duration::from_secs(3);
 
 impl Node {
     /// Returns why this server cannot serve requests, or `None` if it can.
@@ -51,6 +54,7 @@ impl Node {
     fn unready_reason_of(&self, status: &ReplicaStatus) -> Option<String> {
         let unready = status.unready.as_ref()?;
         let mut text = unready.to_string();
+        text.extend(self.shared.addresses.presence().obstacle().map(|obstacle| format!("; {obstacle}")));
         let needs_others =
             matches!(unready, Unready::New(_) | Unready::Fails(Reason::NoQuorum { .. } | Reason::NoLeader));
         let missing = self.shared.peers.status().into_iter().filter(|peer| {
@@ -64,16 +68,25 @@ impl Node {
         Some(text)
     }
 
-    /// The client address of a member.
+    /// The client address of a member. A server that may be a copy withholds it, because it would lead the copy's
+    /// clients to the originals.
     pub(super) fn client_address(&self, id: NodeId) -> Option<String> {
-        self.addresses_of(id).map(|member| member.client_address).filter(|address| !address.is_empty())
+        let known =
+            self.addresses_of(id).filter(|_| self.shared.addresses.presence().obstacle().is_none())?;
+        Some(known.client_address).filter(|address| !address.is_empty())
+    }
+
+    /// The status, for a response with client addresses. An ordinary start does not withhold them.
+    pub(super) async fn status_with_addresses(&self) -> Result<ReplicaStatus, Failure> {
+        let patience = ADMISSION_TIME.saturating_sub(self.shared.started_at.elapsed());
+        let _still_held = tokio::time::timeout(patience, self.shared.addresses.presence().admitted()).await;
+        self.replica_status().await
     }
 
     pub(super) fn describe_members(&self, status: &ReplicaStatus) -> v1::MembersResponse {
         let member = |id: NodeId| {
-            let known = self.addresses_of(id);
-            let (peer_address, client_address) =
-                known.map(|known| (known.peer_address, known.client_address)).unwrap_or_default();
+            let peer_address = self.addresses_of(id).map(|known| known.peer_address).unwrap_or_default();
+            let client_address = self.client_address(id).unwrap_or_default();
             v1::Member {
                 id: id.0,
                 client_address,

@@ -6,6 +6,7 @@ mod backup_schedule;
 mod check;
 mod client;
 mod config;
+mod copies;
 mod describe;
 mod etcd_urls;
 mod interests;
@@ -14,7 +15,9 @@ mod large_writes;
 mod messages;
 mod named_commits;
 mod opened;
+mod origin;
 mod own_writes;
+mod peer_report;
 mod read_rows;
 mod reads;
 mod records;
@@ -65,6 +68,8 @@ pub use self::etcd_urls::EtcdListen;
 #[doc(hidden)]
 pub use self::messages::MessageFeed;
 #[doc(hidden)]
+pub use self::peer_report::PeerReport;
+#[doc(hidden)]
 pub use self::redis_servers::RedisServer;
 #[doc(hidden)]
 pub use self::state_view::{KeyChanges, StateView};
@@ -75,6 +80,8 @@ pub use crate::access::tls::identity::cluster_id;
 pub use crate::data_dir::{InitFailure, init, init_joining};
 #[doc(hidden)]
 pub use crate::data_dir::{Unfinished, discard_if_unused};
+#[doc(hidden)]
+pub use crate::runtime::LOST_MAJORITY;
 pub use crate::runtime::{ClusterClock, NodeError, NodeStop, StopCause};
 pub use raftmap_log::{RestoredFrom, ServerAddresses};
 use raftmap_raft::LogIndex;
@@ -135,6 +142,8 @@ struct Shared {
     started_at: Instant,
     /// The end of the log at that time.
     last_at_start: LogIndex,
+    /// How far the data reached at that time, if the directory was a copy.
+    as_copy: Option<raftmap_replica::copies::Standing>,
     stall: watch::Sender<Option<raftmap_replica::Stall>>,
     meters: Arc<Meters>,
     cluster_clock: ClusterClock,

@@ -6,12 +6,13 @@ use std::time::Duration;
 use raftmap_client::with_causes;
 use raftmap_log::{Identity, Log, RealDisk, Recovered, Repair};
 use raftmap_raft::{LogIndex, StateId};
+use raftmap_replica::copies::Standing;
 use raftmap_replica::{
-    FoundState, JoinState, LogSize, Replica, ReplicaConfig, StartError, StateWorker, is_alone, member_of,
-    restore,
+    FoundState, JoinState, LogSize, Replica, ReplicaConfig, StateWorker, is_alone, member_of, restore,
 };
 use raftmap_state::{ClusterIdentity, DiskEngine, StateError, StateMachine};
 
+use super::origin::Origin;
 use super::{NodeConfig, NodeOptions, StartFailure};
 use crate::access::tls::config::Credentials;
 use crate::random::random_u64;
@@ -33,6 +34,9 @@ pub(super) struct Opened {
     pub(super) state: StateSlot,
     pub(super) worker: StateWorker<DiskEngine>,
     pub(super) replica: Replica,
+    pub(super) origin: Origin,
+    /// How far the data reaches, if the directory is an intact copy.
+    pub(super) as_copy: Option<Standing>,
 }
 
 impl Opened {
@@ -64,13 +68,8 @@ impl Opened {
         let worker = StateWorker::new(machine)?;
         let reader = worker.machine().reader().with_value_limit(config.limits.value_bytes_max);
         let state = StateSlot::new(StateHandle::new(reader, engine));
-        let mut restored = restore(&mut log, &recovered, found)?;
+        let restored = restore(&mut log, &recovered, found)?;
         let join_state = JoinState::of(&recovered);
-        let has_other_voters = !is_alone(&recovered) && !is_only_voter(&recovered);
-        let may_be_old_copy = options.etcd_trust.as_ref().is_some_and(|trust| trust.may_be_old_copy);
-        if may_be_old_copy && has_other_voters && !restored.hard_state.damaged {
-            restored.hard_state = log.flag_damaged(restored.last).map_err(StartError::from)?;
-        }
         if join_state.is_new() {
             tracing::info!(
                 "this server is new: it does not vote until its cluster has formed, or a leader accepts it"
@@ -98,7 +97,12 @@ impl Opened {
             ..replica_config(config, &identity)?
         };
         let replica = Replica::new(replica_config, restored, size, view);
-        Ok(Self { log, identity, dirs, current, state, worker, replica })
+        let origin = Origin::of(&config.data_dir, config.log.group, has_etcd_trust)
+            .map_err(StartFailure::StateDirs)?;
+        let served = recovered.applied.unwrap_or_default().max(worker.machine().applied());
+        let as_copy =
+            Standing::of_copy(&replica.status().raft, served).filter(|_| origin.is_copy() == Some(true));
+        Ok(Self { log, identity, dirs, current, state, worker, replica, origin, as_copy })
     }
 }
 

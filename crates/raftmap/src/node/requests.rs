@@ -213,7 +213,7 @@ impl ReadAndWrite for Node {
     }
 
     async fn members(&self, _: Call) -> Result<v1::MembersResponse, Failure> {
-        Ok(self.describe_members(&self.replica_status().await?))
+        Ok(self.describe_members(&self.status_with_addresses().await?))
     }
 
     async fn change_members(&self, change: MembersChange, call: Call) -> Result<(), Failure> {
@@ -228,7 +228,7 @@ impl ReadAndWrite for Node {
     }
 
     async fn status(&self, _: Call) -> Result<v1::StatusResponse, Failure> {
-        Ok(self.describe_status(&self.replica_status().await?))
+        Ok(self.describe_status(&self.status_with_addresses().await?))
     }
 
     fn cluster_identity(&self) -> Option<u128> {

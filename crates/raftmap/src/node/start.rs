@@ -12,6 +12,7 @@ use raftmap_state::DiskEngine;
 use tokio::sync::{Semaphore, watch};
 use tokio::task;
 
+use super::copies::CopyGuard;
 use super::large_writes::{COMMAND_HEAD_BYTES, PARTS_IN_FLIGHT_MAX};
 use super::opened::{Opened, cluster_name};
 use super::reads::Reads;
@@ -52,6 +53,7 @@ impl Node {
         let (leader_sender, leader) = watch::channel(None);
         let own = options.members.iter().find(|member| member.node == opened.identity.node()).cloned();
         let shared = connect(&config, options, &opened, inbox, is_ready, leader)?;
+        let guard = CopyGuard::new(&shared, config.data_dir.clone(), opened.origin.clone());
         let work = start_threads(&config, &shared, opened, events, Ready(ready), leader_sender)?;
         *shared.work.lock().unwrap_or_else(PoisonError::into_inner) = Some(work);
         task::spawn(Arc::clone(&shared.watches).run(shared.state.clone()));
@@ -61,7 +63,13 @@ impl Node {
         if let Some(own) = own {
             task::spawn(super::addresses::publish(Arc::downgrade(&shared), own));
         }
-        Ok(Self::of(shared))
+        shared.runtimes.peers().spawn(guard.run());
+        let node = Self::of(shared);
+        // In place of etcd, the port adds the members to the report.
+        if !node.identity().has_etcd_trust() {
+            node.describe_cluster_with(node.reporter());
+        }
+        Ok(node)
     }
 
     /// From now on, servers that want to join get the result of `describe`, which must not hold this node.
@@ -93,8 +101,7 @@ fn connect(
         Some(trust) => (trust.security, trust.more_peer_listen),
         None => (security(config, identity)?, Vec::new()),
     };
-    let own = options.members.iter().find(|member| member.node == identity.node());
-    let addresses = Arc::new(AddressBook::new(identity, own.cloned()));
+    let addresses = Arc::new(AddressBook::new(identity, options.members));
     let mut peers_config =
         peers_config(config, security, identity, &addresses, replica.status().raft.damaged);
     if let Some(address) = options.redis_advertise {
@@ -103,9 +110,8 @@ fn connect(
     let (redis_address, etcd_url) = (peers_config.redis_address.clone(), peers_config.etcd_url.clone());
     let (runtimes, address) = (Runtimes::start(Threading::for_cores(config.cores))?, config.peer_listen);
     let peers = runtimes
-        .listen(address, peers_config, inbox.clone(), source)
+        .listen(address, peers_config, addresses.presence(), inbox.clone(), source)
         .map_err(|source| StartFailure::Listen { address, source })?;
-    peers.also_try(options.members.into_iter().map(|member| (member.node, member.peer_address)).collect());
     for address in more_addresses {
         runtimes.also_listen(address, &peers).map_err(|source| StartFailure::Listen { address, source })?;
     }
@@ -132,6 +138,7 @@ fn connect(
         failstop,
         started_at: Instant::now(),
         last_at_start: replica.status().raft.last.index,
+        as_copy: opened.as_copy,
         stall: watch::Sender::new(None),
         meters,
         cluster_clock: ClusterClock::new(),

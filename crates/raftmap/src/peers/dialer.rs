@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
@@ -11,12 +12,13 @@ use super::connection::Connection;
 use super::events::{PeerEvent, PeerSink, Refusal};
 use super::frames::{FrameReader, FrameWriter};
 use super::grpc::{self, GrpcReader, GrpcWriter, Rpc};
-use super::hello::{Direction, PeerRejected, Proof};
+use super::hello::{Direction, Hello, PeerRejected, Proof, Rival};
 use super::net::Net;
 use super::peer::Peer;
 use super::security::{Protocol, Secured, host_of};
 use super::session::{FirstFrame, HandshakeError, PeerConnection, run_session};
 use super::stream_end::StreamError;
+use super::wire::Frame;
 use crate::reach;
 use crate::repeats::without_numbers;
 
@@ -29,6 +31,9 @@ pub(super) async fn run<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, peer: Arc<Peer
     let delay = if net.member.node_id < id { Duration::ZERO } else { net.limits.dial_patience };
     let mut backoff = Backoff::new(net.limits.redial_min, net.limits.redial_max);
     let mut logged = String::new();
+    if net.stop.run_until_cancelled(net.presence.admitted()).await.is_none() {
+        return;
+    }
     loop {
         tokio::select! {
             () = peer.unconnected_for(delay) => {}
@@ -53,7 +58,7 @@ pub(super) async fn run<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, peer: Arc<Peer
                 let reason = error.to_string();
                 let refused = matches!(error, HandshakeError::Refused(_) | HandshakeError::RefusedBy { .. });
                 peer.set_trouble(&reason, refused);
-                let address = peer.address();
+                let address = net.current_address(&peer);
                 // Logged once, and again when the reason changes: a peer that is down would otherwise fill the log.
                 let message = without_numbers(&reason);
                 if message == logged {
@@ -80,24 +85,41 @@ pub(super) async fn run<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, peer: Arc<Peer
 
 /// Connects to the peer for a call, and exchanges hellos.
 pub(super) async fn dial(net: &Net, peer: &Peer, rpc: Rpc) -> Result<PeerConnection, HandshakeError> {
-    let broken = |reason: String| HandshakeError::Broken(reason);
-    let known = match rpc {
-        Rpc::Stream => peer.address(),
-        Rpc::Snapshot | Rpc::Link => peer.address_for_snapshots(),
+    net.presence.admitted().await;
+    let addresses = match rpc {
+        Rpc::Stream => net.addresses(peer),
+        _ => net.current_address(peer).into_iter().collect(),
     };
-    let Some(dialed) = known else { return Err(broken("its address is not known yet".to_owned())) };
+    if addresses.is_empty() {
+        return Err(HandshakeError::Broken("its address is not known yet".to_owned()));
+    }
     // An address may belong to another server, so each attempt starts with the next address until the peer is found.
     let first = peer.first_address.fetch_add(1, Ordering::Relaxed);
-    let other = net.other_addresses.get().and_then(|all| all.get(&peer.id)).filter(|_| rpc == Rpc::Stream);
-    let (dialed, nth_ip) = match other.filter(|other| **other != dialed) {
-        Some(other) => (if first.is_multiple_of(2) { other.clone() } else { dialed }, first / 2),
-        None => (dialed, first),
-    };
-    let socket = reach::connect(&dialed, nth_ip).await.map_err(broken)?;
+    let (dialed, nth_ip) = (&addresses[first % addresses.len()], first / addresses.len());
+    let socket = reach::connect(dialed, nth_ip).await.map_err(HandshakeError::Broken)?;
+    let connected = greet(net, socket, dialed, rpc, net.hello(peer.id)).await?;
+    if peer.connected_process().is_some_and(|process| process != connected.hello.process) {
+        return Err(HandshakeError::Broken(format!(
+            "another process than the connected one answers at {dialed}"
+        )));
+    }
+    peer.first_address.store(first, Ordering::Relaxed);
+    Ok(connected)
+}
+
+/// Opens a call on a socket to the address `dialed`, and sends `ours` for the hello of the other side.
+pub(super) async fn greet(
+    net: &Net,
+    socket: TcpStream,
+    dialed: &str,
+    rpc: Rpc,
+    ours: Hello,
+) -> Result<PeerConnection, HandshakeError> {
+    let (broken, id) = (HandshakeError::Broken, ours.peer_id);
     let address = socket.peer_addr().map_err(|error| broken(error.to_string()))?;
     // Messages are already batched, so the kernel must not wait for more.
     socket.set_nodelay(true).map_err(|error| broken(error.to_string()))?;
-    let host = host_of(&dialed);
+    let host = host_of(dialed);
     let Secured { protocol, proof, trust } = net.security.connect(socket, host, rpc).await.map_err(broken)?;
     let (connection, opened) = match protocol {
         Protocol::Frames(tls) => {
@@ -108,20 +130,25 @@ pub(super) async fn dial(net: &Net, peer: &Peer, rpc: Rpc) -> Result<PeerConnect
             let (connection, requests) = Connection::of_dialed(io, &net.limits)
                 .await
                 .map_err(|error| broken(format!("{error}{}", net.security.hint())))?;
-            (connection, request(net, (rpc, &dialed), requests).await)
+            (connection, request(net, (rpc, dialed), requests).await)
         }
     };
     let called = match opened {
-        Ok((writer, incoming)) => call(net, peer, writer, incoming, proof).await,
+        Ok((writer, incoming)) => call(net, ours, writer, incoming, proof).await,
         Err(error) => Err(CallError::Broken(error)),
     };
     match called {
         Ok((hello, reader, writer)) => {
-            peer.first_address.store(first, Ordering::Relaxed);
             Ok(PeerConnection { rpc, hello, address, connection, reader, writer, trust })
         }
         Err(CallError::Rejected(writer, reason)) => Err(net.refuse(connection, *writer, reason).await),
-        Err(CallError::RefusedBy(refusal)) => Err(HandshakeError::RefusedBy { by: Some(peer.id), refusal }),
+        Err(CallError::RefusedBy(refusal)) => Err(HandshakeError::RefusedBy { by: Some(id), refusal }),
+        Err(CallError::Rival(rival)) => {
+            if rival.is_proven {
+                let _already = net.presence.twin.set(rival.reason.clone());
+            }
+            Err(HandshakeError::Rival(rival))
+        }
         Err(CallError::Broken(error)) => {
             let reason = connection.lost().await.map_or_else(|| error.to_string(), |lost| lost.to_string());
             Err(broken(format!("{reason}{}", net.security.hint())))
@@ -134,6 +161,7 @@ enum CallError {
     /// The peer is rejected, and gets this reason.
     Rejected(Box<FrameWriter>, String),
     RefusedBy(Refusal),
+    Rival(Rival),
     Broken(StreamError),
 }
 
@@ -165,16 +193,15 @@ async fn request(
 
 async fn call(
     net: &Net,
-    peer: &Peer,
+    ours: Hello,
     mut writer: FrameWriter,
     incoming: Incoming,
     proof: Result<Proof, PeerRejected>,
-) -> Result<(super::hello::Hello, FrameReader, FrameWriter), CallError> {
+) -> Result<(Hello, FrameReader, FrameWriter), CallError> {
+    let dialed = ours.peer_id;
     let reject = |writer, reason: String| CallError::Rejected(Box::new(writer), reason);
     let proof = match proof {
-        Ok(Proof::Certificate(found)) if found != peer.id => {
-            Err(PeerRejected::WrongServer { dialed: peer.id, found })
-        }
+        Ok(Proof::Certificate(found)) if found != dialed => Err(PeerRejected::WrongServer { dialed, found }),
         proof => proof,
     };
     // Checked before the hello is sent, so that a wrong server learns nothing.
@@ -182,7 +209,7 @@ async fn call(
         Ok(proof) => proof,
         Err(rejected) => return Err(reject(writer, rejected.to_string())),
     };
-    net.send_hello(peer.id, &mut writer).await?;
+    net.send_small(&mut writer, Frame::Hello(ours)).await?;
     let mut reader = match incoming {
         Incoming::Direct(reader) => reader,
         Incoming::Http2(response) => {
@@ -192,11 +219,12 @@ async fn call(
         }
     };
     match net.read_first_frame(&mut reader).await? {
-        FirstFrame::Hello(hello) => match net.check(&hello, proof, Direction::Dialed(peer.id)) {
+        FirstFrame::Hello(hello) => match net.check(&hello, proof, Direction::Dialed(dialed)) {
             Ok(()) => Ok((hello, reader, writer)),
             Err(rejected) => Err(reject(writer, rejected.to_string())),
         },
         FirstFrame::Refusal(refusal) => Err(CallError::RefusedBy(refusal)),
+        FirstFrame::Rival(rival) => Err(CallError::Rival(rival)),
         FirstFrame::Malformed(reason) => Err(reject(writer, reason)),
     }
 }

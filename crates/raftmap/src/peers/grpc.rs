@@ -28,6 +28,10 @@ pub(super) enum Rpc {
     Snapshot,
     /// A [link](super::links). Its frames are no messages of protobuf.
     Link,
+    /// Only hellos: whether the called server admits this process.
+    Introduce,
+    /// Only hellos: which process runs at an address.
+    Identify,
 }
 
 impl Rpc {
@@ -36,6 +40,8 @@ impl Rpc {
             Self::Stream => "/raftmap.peer.v1.Peer/Stream",
             Self::Snapshot => "/raftmap.peer.v1.Peer/Snapshot",
             Self::Link => "/raftmap/link",
+            Self::Introduce => "/raftmap.peer.v1.Peer/Introduce",
+            Self::Identify => "/raftmap.peer.v1.Peer/Identify",
         }
     }
 
@@ -44,7 +50,8 @@ impl Rpc {
         let kind = request.headers().get(CONTENT_TYPE);
         let grpc = kind.is_some_and(|kind| kind == GRPC || kind == GRPC_PROTO);
         let path = request.uri().path();
-        let rpc = [Self::Stream, Self::Snapshot, Self::Link].into_iter().find(|rpc| rpc.path() == path);
+        let all = [Self::Stream, Self::Snapshot, Self::Link, Self::Introduce, Self::Identify];
+        let rpc = all.into_iter().find(|rpc| rpc.path() == path);
         rpc.filter(|_| grpc && request.method() == Method::POST)
     }
 }

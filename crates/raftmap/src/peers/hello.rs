@@ -6,6 +6,7 @@
 
 use raftmap_proto::live::peer;
 use raftmap_raft::{GroupId, NodeId};
+use raftmap_replica::copies::ProcessId;
 use raftmap_state::{LEVEL_FIRST, Member};
 use rustls::pki_types::CertificateDer;
 
@@ -43,6 +44,20 @@ pub(super) struct Hello {
     pub(super) etcd_url: String,
     /// Whether it may have lost acknowledged entries.
     pub(super) damaged: bool,
+    pub(super) process: ProcessId,
+    /// Whether it does not take part yet.
+    pub(super) is_starting: bool,
+    /// If it asks who runs here: the process that claims to be this member.
+    pub(super) claimant: ProcessId,
+}
+
+/// The response to a hello if another process has the sender's identity.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{reason}")]
+pub(super) struct Rival {
+    pub(super) reason: String,
+    /// Whether that process has answered. Otherwise, it may be gone.
+    pub(super) is_proven: bool,
 }
 
 /// How the other end is authenticated.
@@ -208,6 +223,9 @@ impl Hello {
             peer_address: self.peer_address,
             redis_address: self.redis_address,
             etcd_url: self.etcd_url,
+            process: self.process.0,
+            starting: self.is_starting,
+            claimant: self.claimant.0,
             groups: vec![peer::GroupHello {
                 group_id: GroupId::DEFAULT.0,
                 founding_hash: u128_into_wire(founding_hash),
@@ -255,6 +273,9 @@ impl Hello {
             redis_address: printable(&hello.redis_address),
             etcd_url: printable(&hello.etcd_url),
             damaged: group.damaged,
+            process: ProcessId(hello.process),
+            is_starting: hello.starting,
+            claimant: ProcessId(hello.claimant),
         })
     }
 }
@@ -276,6 +297,9 @@ mod tests {
             redis_address: "a:3".to_owned(),
             etcd_url: "http://a:4".to_owned(),
             damaged: false,
+            process: ProcessId(10),
+            is_starting: true,
+            claimant: ProcessId(11),
         }
     }
 

@@ -1,20 +1,14 @@
-//! The one question that a server can ask before it has a data directory: which cluster is this, and who is in it?
-//! Only clusters with etcd's kind of trust answer.
-
-use std::io;
-use std::net::SocketAddr;
+//! The question of a server that has no data directory yet, or only a copy: which cluster is this, and how is it?
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use futures::{StreamExt, stream};
 use http::{Request, Response, StatusCode};
-use tokio::net::TcpListener;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use super::connection::{Call, Connection};
 use super::grpc::Rpc;
 use super::limits::PeerLimits;
-use super::security::{Protocol, Secured, Security, host_of};
+use super::security::{Protocol, Security, host_of};
 use super::stream_end::CLOSE_TIMEOUT;
 use crate::reach;
 
@@ -40,28 +34,6 @@ pub(super) async fn answer(connection: Connection, (_, mut respond): Call, answe
     if respond.send_response(head, false).and_then(|mut stream| stream.send_data(body, true)).is_ok() {
         connection.finish(CLOSE_TIMEOUT).await;
     }
-}
-
-/// Gives `description` to those who ask at `listener`, and closes other connections. This is for a server whose node
-/// has not started yet. It never returns.
-pub async fn answer_before_start(security: &Security, listener: TcpListener, description: Bytes) {
-    let limits = PeerLimits::default();
-    let serve = async |socket, address: SocketAddr| {
-        let Secured { protocol: Protocol::Http2(io), trust, .. } = security.accept(socket).await.ok()? else {
-            return None;
-        };
-        let (connection, mut calls) = Connection::of_accepted(io, &limits).await.ok()?;
-        let call = calls.recv().await?;
-        let checked = security.check_holder(&trust, address.ip(), sender(&call.0)?).await;
-        answer(connection, call, checked.map(|()| description.clone())).await;
-        Some(())
-    };
-    let accepted = stream::repeat(()).then(|()| listener.accept());
-    let serve_in_time = async |accepted: io::Result<_>| match accepted {
-        Ok((socket, address)) => drop(timeout(limits.handshake_timeout, serve(socket, address)).await),
-        Err(_) => sleep(limits.redial_max).await,
-    };
-    accepted.for_each_concurrent(limits.handshakes_max, serve_in_time).await;
 }
 
 /// Asks the server at `address` to describe its cluster. `own` is the peer address of the caller.

@@ -11,13 +11,14 @@ use super::connection::{Call, Connection};
 use super::events::{PeerEvent, PeerSink};
 use super::frames::{FrameReader, FrameWriter};
 use super::grpc::{self, GrpcReader, Rpc};
-use super::hello::{PeerRejected, Proof};
+use super::hello::{Hello, PeerRejected, Proof, Rival};
 use super::net::Net;
 use super::security::{Protocol, Secured};
 use super::session::{FirstFrame, HandshakeError, PeerConnection, run_session};
 use super::snapshots;
-use super::stream_end::CLOSE_TIMEOUT;
-use super::{joining, links, meters};
+use super::stream_end::{CLOSE_TIMEOUT, Status};
+use super::wire::Frame;
+use super::{joining, links, meters, twins};
 use crate::listen;
 use crate::tls::renewal::Trust;
 
@@ -48,6 +49,11 @@ async fn serve_connection<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, socket: TcpS
                 Rpc::Stream => drop(run_session(&net, &*sink, &peer, connected).await),
                 Rpc::Snapshot => snapshots::serve(&net, &peer, connected).await,
                 Rpc::Link => links::accept(&net, connected),
+                Rpc::Introduce | Rpc::Identify => {
+                    let PeerConnection { connection, mut writer, .. } = connected;
+                    let _ = writer.end(Status::Ok).await;
+                    connection.finish(CLOSE_TIMEOUT).await;
+                }
             }
             return;
         }
@@ -105,10 +111,13 @@ async fn accept_call(
     authentication: (Result<Proof, PeerRejected>, Trust),
 ) -> Result<PeerConnection, HandshakeError> {
     if let Some((describe, sender)) = net.describe_cluster.get().zip(joining::sender(&request)) {
-        let answer = match net.security.check_holder(&authentication.1, address.ip(), sender).await {
-            Ok(()) => describe().await,
-            Err(reason) => Err(reason),
+        let (proof, trust) = authentication;
+        let answer = async {
+            proof.map_err(|rejected| rejected.to_string())?;
+            net.security.check_holder(&trust, address.ip(), sender).await?;
+            describe().await
         };
+        let answer = answer.await;
         joining::answer(connection, (request, respond), answer).await;
         return Err(HandshakeError::Answered);
     }
@@ -122,6 +131,21 @@ async fn accept_call(
     let writer = grpc::accept(&mut respond).map_err(|error| HandshakeError::Broken(error.to_string()))?;
     let reader = FrameReader::Grpc(GrpcReader::new(request.into_body(), net.frame_bytes_max()));
     exchange_hellos(net, address, connection, (rpc, reader, FrameWriter::Grpc(writer)), authentication).await
+}
+
+/// Waits until the call may proceed.
+async fn admit(net: &Net, hello: &Hello, rpc: Rpc) -> Result<(), Rival> {
+    match rpc {
+        Rpc::Identify => {
+            twins::log_claimant(net, hello);
+            Ok(())
+        }
+        Rpc::Introduce => twins::check(net, hello).await,
+        Rpc::Stream | Rpc::Snapshot | Rpc::Link => {
+            net.presence.admitted().await;
+            twins::check(net, hello).await
+        }
+    }
 }
 
 /// Exchanges hellos with the peer that has connected.
@@ -140,6 +164,10 @@ async fn exchange_hellos(
         Ok(FirstFrame::Hello(hello)) => {
             match net.check_caller(&hello, (proof, &trust), address.ip(), rpc).await {
                 Ok(()) => {
+                    if let Err(rival) = admit(net, &hello, rpc).await {
+                        net.end_with(connection, writer, Frame::Rival(rival.clone()), hello.level).await;
+                        return Err(HandshakeError::Rival(rival));
+                    }
                     let connected = net.send_hello(hello.member.node_id, &mut writer).await;
                     connected.map_err(|error| HandshakeError::Broken(error.to_string()))?;
                     return Ok(PeerConnection { rpc, hello, address, connection, reader, writer, trust });
@@ -148,6 +176,7 @@ async fn exchange_hellos(
             }
         }
         Ok(FirstFrame::Malformed(reason)) => reason,
+        Ok(FirstFrame::Rival(_)) => "the first frame is not a hello".to_owned(),
         Ok(FirstFrame::Refusal(refusal)) => {
             let certified_id = match proof {
                 Proof::Certificate(id) => Some(id),

@@ -13,7 +13,9 @@
 //! |---|---|
 //! | `dialer`, `listener` | keep one connection for each pair of servers: the one with the lower ID dials, or the other after a delay |
 //! | `hello` | identifies the other server and decides whether to accept it |
-//! | `joining` | describes the cluster to a server that has no data directory yet |
+//! | `twins` | refuses a second process with the identity of a member |
+//! | `presence`, `contacts` | hold this server back at its start, while it asks the others |
+//! | `joining` | describes the cluster to a server that has no data directory yet, or only a copy |
 //! | `session` | sends and receives batches over a connection |
 //! | `peer` | holds the state of each peer: its queue (`Outbox`), and which connection is the active one |
 //! | `snapshots` | copies the state of a server to another one, over a separate connection |
@@ -37,6 +39,7 @@
 mod assembler;
 mod buffers;
 mod connection;
+mod contacts;
 mod dialer;
 mod events;
 mod frames;
@@ -51,12 +54,14 @@ mod meters;
 mod net;
 mod peer;
 mod pending_handshakes;
+mod presence;
 mod released;
 mod security;
 mod session;
 mod snapshots;
 mod socket;
 mod stream_end;
+mod twins;
 mod wire;
 
 use std::collections::BTreeMap;
@@ -82,13 +87,15 @@ use self::peer::{Located, Peer};
 use self::pending_handshakes::PendingHandshakes;
 use self::snapshots::{CopyStatusSender, Fetch, FetchTarget, Pacer, SnapshotCache};
 
+pub(crate) use self::contacts::Contacts;
 pub use self::events::{PeerInfo, Refusal, Room, SinkClosed};
 pub use self::hello::PROTOCOL;
-pub use self::joining::{DescribeCluster, answer_before_start, ask_for_cluster};
+pub use self::joining::{DescribeCluster, ask_for_cluster};
 pub use self::limits::PeerLimits;
 #[doc(hidden)]
 pub use self::link_ends::{Link, LinkReader, LinkWriter};
 pub use self::peer::{DisconnectReason, PeerStatus};
+pub(crate) use self::presence::Presence;
 #[expect(deprecated)]
 pub use self::released::{PeerEvent, PeerSink, Transport};
 pub use self::security::{PeerCheck, Security, SecurityError};
@@ -140,6 +147,7 @@ impl Peers {
     /// installed.
     pub(crate) fn start_live(
         config: PeersConfig,
+        presence: Arc<Presence>,
         listener: TcpListener,
         sink: impl live::PeerSink,
         source: impl SnapshotSource,
@@ -172,7 +180,7 @@ impl Peers {
             limits,
             peers: RwLock::default(),
             foreign: Mutex::default(),
-            other_addresses: OnceLock::new(),
+            presence,
             describe_cluster: OnceLock::new(),
             links: Mutex::default(),
             open_links: watch::Sender::default(),
@@ -279,9 +287,8 @@ impl Peers {
         self.net.copy.subscribe()
     }
 
-    /// From now on, dials peers at these addresses and at their known ones in turn. Only the first call counts.
-    pub(crate) fn also_try(&self, addresses: BTreeMap<NodeId, String>) {
-        self.net.other_addresses.get_or_init(|| addresses);
+    pub(crate) fn contacts(&self) -> Contacts {
+        Contacts(Arc::clone(&self.net))
     }
 
     /// Sets the addresses of the other servers, as `host:port`. Only these are dialed; host names are resolved again

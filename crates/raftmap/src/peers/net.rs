@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock, RwLockReadGuard};
 
 use raftmap_raft::NodeId;
+use raftmap_replica::copies::ProcessId;
 use raftmap_state::{LEVEL, Member};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
@@ -17,6 +18,7 @@ use super::limits::PeerLimits;
 use super::link_ends::Link;
 use super::peer::Peer;
 use super::pending_handshakes::PendingHandshakes;
+use super::presence::Presence;
 use super::security::Security;
 use super::snapshots::{CopyStatusSender, HeldSnapshot, Pacer, SnapshotCache, SnapshotSource};
 use crate::VERSION;
@@ -38,8 +40,7 @@ pub(super) struct Net {
     pub(super) peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     /// The first few servers of other clusters that have sent a hello.
     pub(super) foreign: Mutex<BTreeSet<NodeId>>,
-    /// Further addresses of peers, from the operator. They may be newer or older than those in the log.
-    pub(super) other_addresses: OnceLock<BTreeMap<NodeId, String>>,
+    pub(super) presence: Arc<Presence>,
     pub(super) describe_cluster: OnceLock<DescribeCluster>,
     /// Takes the links that other servers open.
     pub(super) links: Mutex<Option<mpsc::Sender<Link>>>,
@@ -97,6 +98,21 @@ impl Net {
         }
     }
 
+    /// The addresses at which to dial a peer in turn.
+    pub(super) fn addresses(&self, peer: &Peer) -> Vec<String> {
+        peer.address().map_or_else(Vec::new, |logged| self.presence.routes().addresses(peer.id, &logged))
+    }
+
+    /// Where a peer is: at the address that it announced, if it is connected. It may have joined or moved while this
+    /// server was offline, and this server might learn of that only from its snapshot.
+    pub(super) fn current_address(&self, peer: &Peer) -> Option<String> {
+        peer.announced_address().or_else(|| self.addresses(peer).pop())
+    }
+
+    pub(super) fn own_address(&self) -> String {
+        self.peer_address.read().expect("nothing panics while it holds this lock").clone()
+    }
+
     /// The hello of this server for `peer`.
     pub(super) fn hello(&self, peer: NodeId) -> Hello {
         Hello {
@@ -109,7 +125,10 @@ impl Net {
             client_address: self.client_address.clone(),
             redis_address: self.redis_address.clone(),
             etcd_url: self.etcd_url.clone(),
-            peer_address: self.peer_address.read().expect("nothing panics while it holds this lock").clone(),
+            peer_address: self.own_address(),
+            process: self.presence.process,
+            is_starting: !self.presence.taking_part.initialized(),
+            claimant: ProcessId::default(),
             damaged: self.damaged.load(Ordering::Relaxed),
         }
     }

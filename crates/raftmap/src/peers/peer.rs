@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use raftmap_raft::NodeId;
+use raftmap_replica::copies::ProcessId;
 use raftmap_replica::live::{PeerBatch, PeerMessage};
 use raftmap_state::Member;
 use tokio::sync::{MutexGuard as ActiveGuard, Notify, Semaphore, watch};
@@ -43,6 +44,8 @@ struct State {
     /// Cancelled when the peer is not to be dialed any more.
     forgotten: CancellationToken,
     connection: Option<OpenConnection>,
+    /// The process that was admitted last.
+    admitted: ProcessId,
     /// When the last connection ended, or else when this server started.
     closed_at: Instant,
     /// Why the peer is not connected.
@@ -57,6 +60,7 @@ impl State {
             address: None,
             forgotten: CancellationToken::new(),
             connection: None,
+            admitted: ProcessId::default(),
             closed_at: Instant::now(),
             disconnect_reason: None,
             newest: CancellationToken::new(),
@@ -68,6 +72,7 @@ impl State {
 #[derive(Debug)]
 struct OpenConnection {
     member: Member,
+    process: ProcessId,
     info: PeerInfo,
     outbox: Arc<Outbox>,
     /// Whether the last batch was dropped. Only the first of consecutive drops is logged.
@@ -95,12 +100,25 @@ impl Peer {
         self.state().address.clone()
     }
 
-    /// The address to dial for a snapshot: the one that the peer announced, if it is connected. It may have joined or
-    /// moved while this server was offline, and this server would learn of that only from the snapshot.
-    pub(super) fn address_for_snapshots(&self) -> Option<String> {
+    /// The address that the peer announced, if it is connected.
+    pub(super) fn announced_address(&self) -> Option<String> {
         let state = self.state();
         let announced = state.connection.as_ref().map(|connection| connection.info.peer_address.clone());
-        announced.filter(|announced| !announced.is_empty()).or_else(|| state.address.clone())
+        announced.filter(|announced| !announced.is_empty())
+    }
+
+    pub(super) fn connected_process(&self) -> Option<ProcessId> {
+        self.state().connection.as_ref().map(|connection| connection.process)
+    }
+
+    /// Whether this process is connected, or else was admitted last.
+    pub(super) fn is_admitted(&self, process: ProcessId) -> bool {
+        let state = self.state();
+        state.connection.as_ref().map_or(state.admitted, |connection| connection.process) == process
+    }
+
+    pub(super) fn admit(&self, process: ProcessId) {
+        self.state().admitted = process;
     }
 
     /// Sets the address to dial.
@@ -158,10 +176,12 @@ impl Peer {
     }
 
     /// Makes this connection the active one, and returns its queue.
-    pub(super) fn open(&self, member: Member, info: PeerInfo) -> Arc<Outbox> {
+    pub(super) fn open(&self, member: Member, process: ProcessId, info: PeerInfo) -> Arc<Outbox> {
         let outbox = Arc::new(Outbox::new(self.outbox_limits));
         let mut state = self.state();
-        state.connection = Some(OpenConnection { member, info, outbox: Arc::clone(&outbox), full: false });
+        state.admitted = process;
+        state.connection =
+            Some(OpenConnection { member, process, info, outbox: Arc::clone(&outbox), full: false });
         state.disconnect_reason = None;
         drop(state);
         self.connected.send_replace(true);

@@ -5,12 +5,14 @@
 use std::future::Future;
 
 use raftmap_raft::{Message, NodeId};
+use raftmap_replica::copies::Routes;
 use raftmap_replica::{PeerBatch, PeerMessage, live};
 use raftmap_state::Member;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
 use super::events::{self, PeerInfo, Refusal, Room, SinkClosed};
+use super::presence::Presence;
 use super::snapshots::SnapshotSource;
 use super::wire::old_forms;
 use super::{Peers, PeersConfig};
@@ -82,7 +84,9 @@ impl Peers {
         sink: impl PeerSink,
         source: impl SnapshotSource,
     ) -> Self {
-        Self::start_live(config, listener, Adapter(sink), source)
+        let presence = Presence::new(Routes::default());
+        presence.take_part();
+        Self::start_live(config, presence.into(), listener, Adapter(sink), source)
     }
 }
 

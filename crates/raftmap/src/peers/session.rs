@@ -8,6 +8,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use raftmap_raft::NodeId;
+use raftmap_state::LEVEL_FIRST;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
@@ -16,7 +17,7 @@ use super::connection::Connection;
 use super::events::{PeerEvent, PeerInfo, PeerSink, Refusal};
 use super::frames::{FrameReader, FrameWriter};
 use super::grpc::Rpc;
-use super::hello::{Direction, Hello, PeerRejected, Proof};
+use super::hello::{Direction, Hello, PeerRejected, Proof, Rival};
 use super::meters::Dropped;
 use super::net::Net;
 use super::peer::{Outbox, Outgoing, Peer};
@@ -54,6 +55,9 @@ pub(super) enum HandshakeError {
         /// The refusal that it sent.
         refusal: Refusal,
     },
+    /// The caller is not admitted, because of another process with its identity.
+    #[error(transparent)]
+    Rival(Rival),
     /// The connection failed.
     #[error("{0}")]
     Broken(String),
@@ -72,6 +76,7 @@ pub(super) enum HandshakeError {
 pub(super) enum FirstFrame {
     Hello(Hello),
     Refusal(Refusal),
+    Rival(Rival),
     /// A frame that no server of this version sends first.
     Malformed(String),
 }
@@ -88,6 +93,7 @@ impl Net {
         Ok(match Frame::decode(frame, self.frame_bytes_max()) {
             Ok(Frame::Hello(hello)) => FirstFrame::Hello(hello),
             Ok(Frame::Refusal(refusal)) => FirstFrame::Refusal(refusal),
+            Ok(Frame::Rival(rival)) => FirstFrame::Rival(rival),
             Ok(Frame::Batch(_) | Frame::Snapshot(_)) => {
                 FirstFrame::Malformed("the first frame is not a hello".to_owned())
             }
@@ -121,7 +127,7 @@ impl Net {
         let id = hello.member.node_id;
         let peer = self.check(hello, proof, Direction::Accepted).and_then(|()| self.caller(id));
         let known_address = peer.map_err(|rejected| rejected.to_string())?.address();
-        if rpc != Rpc::Stream && known_address.is_none() {
+        if matches!(rpc, Rpc::Snapshot | Rpc::Link) && known_address.is_none() {
             return Err(PeerRejected::Unknown(id).to_string());
         }
         self.security.check_holder(trust, source, known_address.as_ref().unwrap_or(&hello.peer_address)).await
@@ -136,14 +142,27 @@ impl Net {
     pub(super) async fn refuse(
         &self,
         connection: Connection,
-        mut writer: FrameWriter,
+        writer: FrameWriter,
         reason: String,
     ) -> HandshakeError {
-        if self.send_small(&mut writer, Frame::Refusal(reason.clone().into())).await.is_ok() {
+        self.end_with(connection, writer, Frame::Refusal(reason.clone().into()), LEVEL_FIRST).await;
+        HandshakeError::Refused(reason)
+    }
+
+    /// Sends a last frame to a server of this feature level, and waits briefly until it disconnects.
+    pub(super) async fn end_with(
+        &self,
+        connection: Connection,
+        mut writer: FrameWriter,
+        last: Frame,
+        level: u8,
+    ) {
+        if let Ok(last) = last.encode_for(level, self.frame_bytes_max())
+            && writer.send(last).await.is_ok()
+        {
             let _ = writer.end(Status::FailedPrecondition).await;
         }
         connection.finish(CLOSE_TIMEOUT).await;
-        HandshakeError::Refused(reason)
     }
 
     /// Sends a frame that contains no client data except a key, and therefore always fits.
@@ -189,11 +208,20 @@ pub(super) async fn run_session(
         active = peer.activate() => active,
     };
     let Hello {
-        version, level, client_address, peer_address, redis_address, etcd_url, damaged, member, ..
+        version,
+        level,
+        client_address,
+        peer_address,
+        redis_address,
+        etcd_url,
+        damaged,
+        member,
+        process,
+        ..
     } = hello;
     let info =
         PeerInfo { address, client_address, peer_address, redis_address, etcd_url, version, level, damaged };
-    let outbox = peer.open(member, info.clone());
+    let outbox = peer.open(member, process, info.clone());
     let connected = tokio::select! {
         biased;
         () = replaced.cancelled() => false,
@@ -336,7 +364,9 @@ impl<S: PeerSink> Session<'_, S> {
             let batch = match Frame::decode(frame, self.net.frame_bytes_max()) {
                 Ok(Frame::Batch(batch)) => batch,
                 Ok(Frame::Refusal(refusal)) => return Read::Ended(Ended::RefusedBy(refusal)),
-                Ok(Frame::Hello(_)) => return Read::Malformed("unexpected second hello".to_owned()),
+                Ok(Frame::Hello(_) | Frame::Rival(_)) => {
+                    return Read::Malformed("unexpected second hello".to_owned());
+                }
                 Ok(Frame::Snapshot(_)) => {
                     return Read::Malformed("unexpected snapshot frame".to_owned());
                 }

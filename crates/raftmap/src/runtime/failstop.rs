@@ -20,6 +20,10 @@ use tokio::task;
 use super::state_dirs::StateDirs;
 use crate::peers::FetchError;
 
+/// Follows each advice that needs a leader.
+pub const LOST_MAJORITY: &str =
+    "If a majority of the servers has lost its data, follow \"A lost majority\" in docs/recover.md";
+
 /// Why a running node stopped. Nothing is retried: writes that were not acknowledged have an unknown outcome. The
 /// program should exit with this error as its last line.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -58,7 +62,7 @@ pub enum NodeError {
     /// The cluster knows this server with another data directory.
     #[error(
         "{reason}: as an operator, run `raftmap member replace {id} {new_id}={addresses}`, and start the new server \
-         with an empty data directory (docs/recover.md, \"A lost disk\")"
+         with an empty data directory (docs/recover.md, \"A lost disk\"). {LOST_MAJORITY}"
     )]
     DataLost {
         /// Why the other servers refuse it.

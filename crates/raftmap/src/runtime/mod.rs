@@ -38,7 +38,7 @@ pub(crate) use addresses::AddressBook;
 pub use clocks::ClusterClock;
 pub(crate) use driver::{Driver, DriverHandles, Ready};
 pub(crate) use failstop::Failstop;
-pub use failstop::{NodeError, NodeStop, StopCause};
+pub use failstop::{LOST_MAJORITY, NodeError, NodeStop, StopCause};
 pub(crate) use formation::FormationKeeper;
 pub(crate) use inbox::{Callback, Inbox, InboxReceiver, Reply};
 pub(crate) use integrity_scan::IntegrityScanner;

@@ -13,7 +13,7 @@ use tokio::sync::oneshot::{self, Sender};
 
 use super::failstop::NodeError;
 use crate::peers::live::PeerSink;
-use crate::peers::{Peers, PeersConfig, SnapshotSource};
+use crate::peers::{Peers, PeersConfig, Presence, SnapshotSource};
 
 /// How the work for a write is divided between threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,11 +67,12 @@ impl Runtimes {
         &self,
         address: SocketAddr,
         config: PeersConfig,
+        presence: Arc<Presence>,
         sink: impl PeerSink,
         source: impl SnapshotSource,
     ) -> io::Result<Peers> {
         let _inside = self.peers.handle.enter();
-        Ok(Peers::start_live(config, bind(address)?, sink, source))
+        Ok(Peers::start_live(config, presence, bind(address)?, sink, source))
     }
 
     /// Accepts other servers on a further address.

@@ -116,11 +116,8 @@ fn an_earlier_copy_of_a_directory_does_not_vote_away_a_write() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = cluster_for_failover::<3>(folder.path());
     start_all(&mut members);
+    wait_for_origins(&members);
     let [a, b, c] = &mut members;
-    wait_until("b knows the other voters", || {
-        fs::read_to_string(b.data_dir().join("member/raftmap.origin"))
-            .is_ok_and(|text| text.lines().count() == 3)
-    });
     b.stop();
     copy(b, "member", "backup");
     b.start();
@@ -149,8 +146,7 @@ fn move_to_new_volume(member: &Member) {
 fn wait_for_origins(members: &[Member]) {
     for member in members {
         let origin = member.data_dir().join("member/raftmap.origin");
-        let has_all = || fs::read_to_string(&origin).is_ok_and(|text| text.lines().count() == members.len());
-        wait_until("it knows the other voters", has_all);
+        wait_until("it has recorded its origin", || origin.exists());
     }
 }
 
@@ -205,7 +201,29 @@ fn a_copy_starts_if_each_election_needs_the_original_or_if_the_operator_says_so(
     moved.spawn();
     moved.wait_for_log("raftmap.origin");
     fs::remove_file(moved.data_dir().join("member/raftmap.origin")).unwrap();
-    moved.wait_for_log("waiting for a leader");
+    wait_for_origins(&members);
+}
+
+#[test]
+fn a_copy_beside_its_original_exits_and_can_be_forced_into_a_separate_cluster() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut members = cluster::<2>(folder.path(), "http");
+    start_all(&mut members);
+    wait_for_origins(&members);
+    members[0].put("shared", "");
+    members[0].signal(Signal::STOP);
+    copy(&members[0], ".", "../twin.etcd");
+    members[0].signal(Signal::CONT);
+    let mut twin = Member::new(folder.path(), "twin", "http");
+    twin.spawn();
+    assert_eq!(twin.exit_code(), Some(1));
+    let log = twin.log();
+    assert!(log.contains("is already running") && log.contains("once with --force-new-cluster"), "{log}");
+    assert!(!log.contains(r#""level":"fatal""#), "a start script would remove the original: {log}");
+    twin.flags = "--force-new-cluster".to_owned();
+    twin.start();
+    twin.put("own", "");
+    assert!(twin.has("shared") && !members[1].has("own"));
 }
 
 #[test]

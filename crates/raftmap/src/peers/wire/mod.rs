@@ -24,7 +24,7 @@ use raftmap_raft::{
 };
 use raftmap_replica::live::{PeerBatch, PeerMessage};
 use raftmap_replica::{RefusalKind, StateDigest, Vitals};
-use raftmap_state::{LEVEL, LEVEL_FIRST};
+use raftmap_state::{LEVEL, LEVEL_FIRST, LEVEL_OF_IDENTITY};
 
 use self::fields::{
     REASON_BYTES_MAX, WireError, index, number, printable, term, u128_from_wire, u128_into_wire,
@@ -32,7 +32,7 @@ use self::fields::{
 pub(super) use self::snapshot::{Denied, SnapshotFrame, SnapshotRequest};
 use super::buffers;
 use super::events::Refusal;
-use super::hello::Hello;
+use super::hello::{Hello, Rival};
 
 /// Memory limit for the decoded lists of a frame, as a multiple of the maximum frame size. The shortest message needs
 /// about a hundred times its encoded size; those that servers send need two to three times.
@@ -48,6 +48,8 @@ pub(super) enum Frame {
     Hello(Hello),
     /// Refuses the other side. It is the last frame.
     Refusal(Refusal),
+    /// Refuses a second process of a member. It is the only frame.
+    Rival(Rival),
     /// Messages from one replica to another.
     Batch(PeerBatch),
     /// A frame of a snapshot connection.
@@ -74,6 +76,11 @@ impl Frame {
         let frame = match self {
             Self::Hello(hello) => peer::peer_frame::Frame::Hello(hello.into_wire()),
             Self::Refusal(refusal) => peer::peer_frame::Frame::Refusal(refusal_into_wire(refusal)),
+            Self::Rival(Rival { reason, is_proven: proven }) if level >= LEVEL_OF_IDENTITY => {
+                peer::peer_frame::Frame::Rival(peer::Rival { reason, proven })
+            }
+            // An earlier server can only be refused.
+            Self::Rival(rival) => peer::peer_frame::Frame::Refusal(refusal_into_wire(rival.reason.into())),
             Self::Batch(batch) => peer::peer_frame::Frame::Batch(batch_into_wire(batch, level)),
             Self::Snapshot(frame) => snapshot::into_wire(frame),
         };
@@ -102,6 +109,9 @@ impl Frame {
         Ok(match frame.frame.ok_or(WireError::Variant("the frame"))? {
             Wire::Hello(hello) => Self::Hello(Hello::from_wire(hello)?),
             Wire::Refusal(refusal) => Self::Refusal(refusal_from_wire(&refusal)),
+            Wire::Rival(rival) => {
+                Self::Rival(Rival { reason: printable(&rival.reason), is_proven: rival.proven })
+            }
             Wire::Batch(batch) => Self::Batch(with_own_entries(batch_from_wire(batch)?, frame_bytes)),
             Wire::SnapshotRequest(request) => Self::Snapshot(snapshot::request_from_wire(request)?),
             Wire::SnapshotBegin(peer::SnapshotBegin { resumed, bytes }) => {

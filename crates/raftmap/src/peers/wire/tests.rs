@@ -8,6 +8,7 @@ use raftmap_raft::{
     LogPosition, Membership, MessageError, Outcome, Payload, ReadIndex, ReadIndexReply, Repair,
     SnapshotOffer, Term, VoteReply, VoteRequest,
 };
+use raftmap_replica::copies::ProcessId;
 use raftmap_replica::live::ForwardedCall;
 use raftmap_replica::{Failure, FormationMessage, Forward, ForwardReply, MemberCall, Reason, StateDigest};
 use raftmap_state::{
@@ -269,6 +270,9 @@ fn hello() -> impl Strategy<Value = Hello> {
             etcd_url: format!("e{client_address}"),
             client_address,
             damaged,
+            process: ProcessId(protocol.into()),
+            is_starting: !damaged,
+            claimant: ProcessId(peer_id.0),
         },
     )
 }

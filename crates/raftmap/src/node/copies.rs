@@ -1,0 +1,210 @@
+//! Holds a starting server back until it is neither a twin nor an old copy that could vote. `raftmap_replica::copies`
+//! has the decisions.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
+use raftmap_log::{FENCED_FILE, Identity, RealDisk, fence};
+use raftmap_raft::NodeId;
+use raftmap_replica::copies::{CopyStart, Report, Standing, decide_start};
+use raftmap_replica::{Event, ReplicaStatus, StopKind};
+use raftmap_state::LEVEL_OF_IDENTITY;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use super::origin::Origin;
+use super::{Shared, peer_report};
+use crate::peers::{Contacts, Presence};
+use crate::runtime::{Failstop, Inbox, NodeStop};
+
+/// How long a member that does not respond delays a start, and a start on a copy.
+const OBJECTION_TIME: Duration = Duration::from_millis(250);
+const OBJECTION_TIME_OF_COPY: Duration = Duration::from_secs(1);
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+const LOG_EVERY: Duration = Duration::from_secs(30);
+
+/// The parts of a node that its start needs. They do not keep the node running.
+pub(super) struct CopyGuard {
+    data_dir: PathBuf,
+    origin: Origin,
+    identity: Identity,
+    as_copy: Option<Standing>,
+    presence: Arc<Presence>,
+    contacts: Contacts,
+    inbox: Inbox,
+    failstop: Failstop,
+}
+
+impl CopyGuard {
+    pub(super) fn new(shared: &Shared, data_dir: PathBuf, origin: Origin) -> Self {
+        Self {
+            data_dir,
+            origin,
+            identity: shared.identity.clone(),
+            as_copy: shared.as_copy,
+            presence: shared.addresses.presence(),
+            contacts: shared.peers.contacts(),
+            inbox: shared.inbox.clone(),
+            failstop: shared.failstop.clone(),
+        }
+    }
+
+    /// Runs until the node stops.
+    pub(super) async fn run(self) {
+        let start = async {
+            if self.wait_until_safe().await.is_some() {
+                self.presence.take_part();
+                self.record_origin().await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            reason = self.presence.found_twin() => self.stop_as_twin(reason).await,
+            () = self.contacts.stopped() => {}
+            () = start => {}
+        }
+    }
+
+    /// `None` if the node has stopped.
+    async fn wait_until_safe(&self) -> Option<()> {
+        let (began, mut logged) = (Instant::now(), (String::new(), Instant::now()));
+        // The record is read each time, because the operator may delete it.
+        while let Some(is_copy) = self.with_origin(Origin::is_copy).await? {
+            let patience = if is_copy { OBJECTION_TIME_OF_COPY } else { OBJECTION_TIME };
+            let mut obstacle = self.contacts.introduce(patience).await;
+            if obstacle.is_none() && is_copy {
+                obstacle = self.start_copy(&self.inbox.status().await.ok()?).await.err();
+            }
+            let Some(obstacle) = obstacle else { break };
+            if obstacle != logged.0 || logged.1.elapsed() >= LOG_EVERY {
+                tracing::warn!("{obstacle}");
+                self.presence.set_obstacle(&obstacle);
+                logged = (obstacle, Instant::now());
+            }
+            pause(began).await;
+        }
+        Some(())
+    }
+
+    /// Prepares the replica to take part on a copy. The error says what it waits for.
+    async fn start_copy(&self, ReplicaStatus { raft, membership, .. }: &ReplicaStatus) -> Result<(), String> {
+        if raft.damaged {
+            return Ok(());
+        }
+        let voters: Vec<_> =
+            membership.all().into_iter().filter(|id| *id != raft.id && membership.is_voter(*id)).collect();
+        let advice = match decide_start(self.as_copy, &self.ask(&voters).await) {
+            CopyStart::Start => {
+                tracing::info!("the data directory is a copy, and fits those of all other voters");
+                return Ok(());
+            }
+            CopyStart::Repair => {
+                tracing::warn!(
+                    "the data directory is a copy: this server does not vote until it has the leader's log"
+                );
+                self.contacts.announce_damage();
+                self.inbox.event(Event::MayBeOldCopy);
+                // Messages of peers have another queue, and must not overtake the event.
+                return self.inbox.status().await.map(drop).map_err(|_| "this server stops".to_owned());
+            }
+            CopyStart::Wait => format!(
+                "waiting until the other members have a leader, or all have started; if it was copied after this member \
+                 had stopped for the last time, delete {}",
+                self.origin.file.display()
+            ),
+            CopyStart::Differ(place) => self.advice_to_keep(voters.get(place).copied().unwrap_or(raft.id)),
+        };
+        Err(format!("the data directory is a copy, which may lack recent writes: {advice}"))
+    }
+
+    /// The reports of these members. One with a leader makes the others unnecessary.
+    async fn ask(&self, members: &[NodeId]) -> Vec<Report> {
+        let ask = |(id, address): (NodeId, String)| async move {
+            Some((id, peer_report::parse(&self.contacts.ask(&address).await.ok()?, id, &self.identity)?))
+        };
+        let addresses = self.contacts.addresses().into_iter().filter(|(id, _)| members.contains(id));
+        let mut answers: FuturesUnordered<_> = addresses.map(ask).collect();
+        let mut reports = BTreeMap::<NodeId, Report>::new();
+        while reports.len() < members.len()
+            && !reports.values().any(|report| report.has_leader)
+            && let Some(answer) = answers.next().await
+        {
+            reports.extend(answer);
+        }
+        members.iter().map(|id| reports.remove(id).unwrap_or_default()).collect()
+    }
+
+    fn advice_to_keep(&self, best: NodeId) -> String {
+        let remedy = match self.identity.has_etcd_trust() {
+            true => format!(
+                "start only the member at {} with --force-new-cluster, and add the others again with empty directories",
+                self.contacts.address_of(best)
+            ),
+            false => format!(
+                "stop all servers, and make a new cluster from the directory of server {best} (docs/recover.md, \"A lost majority\")"
+            ),
+        };
+        format!("the members' copies are from different times; {remedy}")
+    }
+
+    /// Records the directory as the original, once it lacks nothing.
+    async fn record_origin(&self) -> Option<()> {
+        if self.with_origin(Origin::is_copy).await? == Some(false) {
+            return Some(());
+        }
+        // Earlier versions answer the questions of a copy only in place of etcd.
+        let is_due = |status: ReplicaStatus| {
+            !status.raft.damaged && (status.level >= LEVEL_OF_IDENTITY || self.identity.has_etcd_trust())
+        };
+        let began = Instant::now();
+        while !is_due(self.inbox.status().await.ok()?) {
+            pause(began).await;
+        }
+        if let Err(error) = self.with_origin(Origin::record_original).await? {
+            tracing::warn!(%error, "cannot record which data directory is the original: an earlier copy would not be noticed");
+        }
+        Some(())
+    }
+
+    /// Fences the directory, because a supervisor would start the twin again until its original happens to be down.
+    async fn stop_as_twin(&self, reason: &str) {
+        let separate = match self.identity.has_etcd_trust() {
+            true => "start it once with --force-new-cluster",
+            false => "see docs/copies.md",
+        };
+        let reason = format!(
+            "{reason}. To make a separate cluster of this copy, {separate}. To move the server here, stop the original, \
+             and delete {}",
+            self.data_dir.join(FENCED_FILE).display()
+        );
+        let (data_dir, text) = (self.data_dir.clone(), reason.clone());
+        let record = move |origin: &Origin| {
+            fence(&RealDisk, &data_dir, &text).map_err(std::io::Error::other)?;
+            origin.record_copy()
+        };
+        if let Some(Err(error)) = self.with_origin(record).await {
+            tracing::error!(%error, "cannot mark the data directory as a copy: do not start it again");
+        }
+        self.failstop.stop(NodeStop::of_replica(StopKind::Refused, reason, self.identity.node(), ""));
+    }
+
+    /// Runs `work` on a thread that may wait for the disk.
+    async fn with_origin<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Origin) -> T + Send + 'static,
+    ) -> Option<T> {
+        let origin = self.origin.clone();
+        spawn_blocking(move || work(&origin)).await.ok()
+    }
+}
+
+/// Pauses between two looks, the longer the more time has passed since `began`.
+async fn pause(began: Instant) {
+    sleep((began.elapsed() / 20).clamp(PAUSE_MIN, PAUSE_MAX)).await;
+}
