@@ -1,5 +1,6 @@
 //! Describes the state of servers in words.
 
+use raftmap::node::LOST_MAJORITY;
 use raftmap::survey::{Away, ClusterView};
 use raftmap_client::MemberStatus;
 use raftmap_proto::v1::member_status::State;
@@ -61,6 +62,10 @@ pub(crate) fn explain(view: &ClusterView) -> String {
         ));
     }
     lines.extend(view.silent.iter().map(|(address, reason)| format!("  {address}: {reason}")));
+    let (voters, responding) = view.voters();
+    if view.leader.is_none() && (1..=voters / 2).contains(&responding) && !is_forming(view) {
+        lines.push(format!("{LOST_MAJORITY}."));
+    }
     lines.join("\n")
 }
 

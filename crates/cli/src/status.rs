@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use raftmap::node::LOST_MAJORITY;
 use raftmap::survey::{Away, ClusterView, MemberView, Survey};
 use raftmap_client::MemberStatus;
 use raftmap_proto::v1::SummaryResponse;
@@ -78,7 +79,7 @@ impl Request for Status {
                 let (voters, responding) = view.voters();
                 Err(Failure::Failed(format!(
                     "no leader: a majority must run and be connected, which is {} of {voters} servers, and {responding} \
-                     {}; an election takes about a second",
+                     {}; an election takes about a second. {LOST_MAJORITY}",
                     voters / 2 + 1,
                     if responding == 1 { "responds" } else { "respond" }
                 )))

@@ -6,8 +6,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use raftmap_log::{
-    IDENTITY_FILE, Identity, IdentityError, InitError, Log, LogEnd, LogError, LogOptions, ReadOnlyDisk,
-    RealDisk, RestoredFrom, ServerAddresses, UNFINISHED_FILE, examine,
+    IDENTITY_FILE, Identity, IdentityError, InitError, LOST_AND_FOUND, Log, LogEnd, LogError, LogOptions,
+    ReadOnlyDisk, RealDisk, RestoredFrom, ServerAddresses, UNFINISHED_FILE, examine,
 };
 use raftmap_raft::{LogIndex, NodeId};
 
@@ -119,6 +119,9 @@ fn empty_if_unfinished(data_dir: &Path) -> io::Result<()> {
     }
     for entry in fs::read_dir(data_dir)? {
         let entry = entry?;
+        if entry.file_name() == LOST_AND_FOUND {
+            continue;
+        }
         if entry.file_type()?.is_dir() {
             fs::remove_dir_all(entry.path())?;
         } else if entry.path() != mark {

@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 
 use self::list::{addresses, find};
 use self::successor::{Successor, parse_successor};
-use super::connect::{ConnectArgs, block_on};
+use super::connect::ConnectArgs;
 use super::exit::{self, Failure};
 use super::output::{self, aligned};
 use super::request::{Connection, Once, Request};
@@ -170,27 +170,29 @@ impl Member {
         match self.action {
             Action::List(list) => list.run(),
             Action::Add(Add { member, wait, output_format, connect }) => {
-                block_on(add_server(&connect, member, None, &wait, output_format))
+                connect.block_on(add_server(&connect, member, None, &wait, output_format))
             }
-            Action::Replace(Replace { removed, member, wait, output_format, connect }) => block_on(async {
-                let member = match member {
-                    Some(Successor::Named(member)) => Some(member),
-                    Some(Successor::At(addresses)) => {
-                        successor::add(&connect, removed, Some(addresses)).await?
-                    }
-                    None => successor::add(&connect, removed, None).await?,
-                };
-                let Some(member) = member else {
-                    let text = format!("server {removed} is no longer a member: nothing is left to do");
-                    return output_format.print(&text, json!({ "replaces": removed.0 }));
-                };
-                add_server(&connect, member, Some(removed), &wait, output_format).await
-            }),
+            Action::Replace(Replace { removed, member, wait, output_format, connect }) => {
+                connect.block_on(async {
+                    let member = match member {
+                        Some(Successor::Named(member)) => Some(member),
+                        Some(Successor::At(addresses)) => {
+                            successor::add(&connect, removed, Some(addresses)).await?
+                        }
+                        None => successor::add(&connect, removed, None).await?,
+                    };
+                    let Some(member) = member else {
+                        let text = format!("server {removed} is no longer a member: nothing is left to do");
+                        return output_format.print(&text, json!({ "replaces": removed.0 }));
+                    };
+                    add_server(&connect, member, Some(removed), &wait, output_format).await
+                })
+            }
             Action::Remove(Remove { id, output_format, connect }) => {
-                block_on(remove_server(&connect, id, output_format))
+                connect.block_on(remove_server(&connect, id, output_format))
             }
             Action::Move(Move { member, output_format, connect }) => {
-                block_on(change_addresses(&connect, member, output_format))
+                connect.block_on(change_addresses(&connect, member, output_format))
             }
         }
     }

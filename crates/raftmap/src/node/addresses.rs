@@ -19,6 +19,20 @@ impl Node {
     pub(super) async fn check_address_is_free(&self, new: &MemberAddress) -> Result<(), Failure> {
         let status = self.replica_status().await?;
         let has_it = |id| self.has_address(id, &new.peer_address);
+        // A repeated replacement without its address would add a second successor, where no server will start.
+        let is_learner = |id| status.membership.all().contains(&id) && !status.membership.is_voter(id);
+        let is_successor = |it: &&MemberAddress| {
+            it.replaces == new.replaces && is_learner(it.node_id) && !has_it(it.node_id)
+        };
+        if let Some(lost) = new.replaces.filter(|lost| has_it(*lost) && !is_learner(new.node_id))
+            && let Some(MemberAddress { node_id: other, .. }) =
+                status.member_addresses.iter().find(is_successor)
+        {
+            let reason = format!(
+                "server {other} is about to replace server {lost}: first run `raftmap member remove {other}`"
+            );
+            return Err(Failure::not_applied(Code::Invalid, reason));
+        }
         let mut others = status.membership.all().into_iter().filter(|id| Some(*id) != new.replaces);
         let Some(holder) = others.find(|id| !has_it(new.node_id) && has_it(*id)) else { return Ok(()) };
         let MemberAddress { node_id: id, peer_address: peer, client_address: client, .. } = new;

@@ -10,9 +10,11 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use raftmap_client::cluster::{Member, MemberAddresses, Members, Role};
+use raftmap_client::cluster::{Member, MemberAddresses, Members};
 use raftmap_client::{Client, Security};
-use raftmap_log::{IDENTITY_FILE, Identity, OpenError, RestoredFrom, ServerAddresses, UNFINISHED_FILE};
+use raftmap_log::{
+    IDENTITY_FILE, Identity, LOST_AND_FOUND, OpenError, RestoredFrom, ServerAddresses, UNFINISHED_FILE,
+};
 use raftmap_raft::{LogIndex, LogPosition, NodeId, Term};
 
 use super::{Certificates, OpenFailure, ask_unless_stopped, listen_address};
@@ -41,12 +43,12 @@ pub struct Startup {
     pub has_flags: bool,
 }
 
-fn is_at(member: &ServerAddresses, peer_address: &str) -> bool {
+pub(super) fn is_at(member: &ServerAddresses, peer_address: &str) -> bool {
     member.peer_address.eq_ignore_ascii_case(peer_address)
 }
 
 impl Startup {
-    fn listed(&self, id: NodeId) -> Option<ServerAddresses> {
+    pub(super) fn listed(&self, id: NodeId) -> Option<ServerAddresses> {
         self.members.iter().find(|member| member.node == id).cloned()
     }
 
@@ -81,8 +83,11 @@ impl Startup {
             )));
         }
         let (own, listed) = (identity.node(), self.id.and_then(|id| self.listed(id)));
-        let has_replaced =
-            listed.zip(identity.own()).is_some_and(|(listed, own)| is_at(&listed, &own.peer_address));
+        let has_its_address =
+            listed.as_ref().zip(identity.own()).is_some_and(|(listed, own)| is_at(listed, &own.peer_address));
+        // A replacement at another address has joined later, and is not in the list.
+        let has_joined = identity.founding_members().iter().all(|member| member.node != own);
+        let has_replaced = has_its_address || (has_joined && listed.is_some() && self.listed(own).is_none());
         match self.id.filter(|id| *id != own && !has_replaced) {
             Some(id) => Err(OpenFailure::Setting(format!(
                 "{} is {id}, but the data directory belongs to server {own}",
@@ -167,7 +172,7 @@ impl Startup {
     }
 
     /// A setting, as the user writes it.
-    fn name(&self, setting: &str) -> String {
+    pub(super) fn name(&self, setting: &str) -> String {
         if self.has_flags { format!("--{setting}") } else { format!("`{setting}`") }
     }
 
@@ -176,7 +181,7 @@ impl Startup {
         let names = std::fs::read_dir(data).into_iter().flatten().flatten();
         let names: Vec<_> = names.map(|entry| entry.file_name().to_string_lossy().into_owned()).collect();
         let is_unfinished = names.iter().any(|name| name == UNFINISHED_FILE);
-        let reason = match names.first() {
+        let reason = match names.iter().find(|name| *name != LOST_AND_FOUND) {
             Some(_) if is_unfinished && names.iter().any(|name| name.starts_with("state")) => {
                 "a restore was interrupted here: run it again, or delete the directory".to_owned()
             }
@@ -251,52 +256,6 @@ impl Startup {
                 self.name("id")
             ))
         })
-    }
-
-    /// The new member that this server is. The error says what an operator has to do for that.
-    fn place_in(&self, known: &Members, id: NodeId) -> Result<ServerAddresses, String> {
-        let listed = self.listed(id);
-        let is_here =
-            |member: &&Member| listed.as_ref().is_some_and(|listed| is_at(listed, &member.peer_address));
-        let at_this_address =
-            known.members.iter().filter(is_here).max_by_key(|member| member.role == Role::Learner);
-        let addresses = listed.as_ref().map(|own| format!("{},{}", own.peer_address, own.client_address));
-        let Some(member) = at_this_address.or(known.members.iter().find(|member| member.id == id.0)) else {
-            return Err(match known.initial_members.iter().any(|initial| initial.id == id.0) {
-                true => format!(
-                    "server {id} was removed, and IDs are never reused: add this machine with a new one"
-                ),
-                false => format!(
-                    "waiting to be added; as an operator, run `raftmap member add {id}={}`",
-                    addresses.as_deref().unwrap_or("HOST")
-                ),
-            });
-        };
-        let node = NodeId(member.id);
-        if member.role == Role::Learner {
-            // A server knows a new member before it has applied the entry with its addresses.
-            if member.peer_address.is_empty() {
-                return Err(format!("waiting for the others to learn the addresses of server {node}"));
-            }
-            let (peer_address, client_address) = (member.peer_address.clone(), member.client_address.clone());
-            return match self.certificates.lacks_certificate_of(node) {
-                true => Err(format!(
-                    "this is server {node} now: waiting for its certificate and key, node-{node}.pem and node-{node}.key"
-                )),
-                false => Ok(ServerAddresses { node, peer_address, client_address }),
-            };
-        }
-        if known.restored_from.is_some() && known.members.iter().all(|member| !member.is_leader) {
-            return Err(
-                "the others were restored from a backup, and have no leader: restore it here, too".to_owned()
-            );
-        }
-        let elsewhere =
-            addresses.filter(|_| at_this_address.is_none()).map_or_else(String::new, |it| format!(" {it}"));
-        Err(format!(
-            "the cluster knows server {node} with data. If its disk is not mounted, mount it and restart. If it is lost, \
-             run `raftmap member replace {node}{elsewhere}` as an operator"
-        ))
     }
 }
 
@@ -377,26 +336,5 @@ fn to_founding_member(member: &MemberAddresses) -> ServerAddresses {
         node: NodeId(member.id),
         peer_address: member.peer_address.clone(),
         client_address: member.client_address.clone(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::local_cluster::LocalPlan;
-
-    #[tokio::test(flavor = "multi_thread")]
-    async fn a_new_member_waits_until_its_addresses_are_known() {
-        let folder = tempfile::tempdir().unwrap();
-        let own = LocalPlan::new("none", folder.path(), 1).unwrap().members.remove(0);
-        let members = format!("1={},{}", own.peer_address, own.client_address);
-        let node = Node::open(folder.path().join("data"), 1, members).insecure().await.unwrap();
-        let mut known = node.client().cluster_members().await.unwrap();
-        let certificates = Certificates { is_insecure: true, ..Certificates::default() };
-        let startup = Startup { members: Vec::new(), id: None, cluster: None, certificates, has_flags: true };
-        known.members[0].role = Role::Learner;
-        assert_eq!(startup.place_in(&known, NodeId(1)).unwrap().peer_address, own.peer_address);
-        known.members[0].peer_address.clear();
-        assert!(startup.place_in(&known, NodeId(1)).unwrap_err().starts_with("waiting"));
     }
 }

@@ -5,6 +5,7 @@
 //! | `members` | parses the list |
 //! | `certificates` | finds this server's certificate |
 //! | `directory` | creates the data directory, as an initial member or a new one |
+//! | `place` | finds which new member this server is |
 //! | `probe` | tells a slow server from a stopped one |
 //! | `listen` | derives the addresses to listen on |
 //! | `open` | does all of this for a program that embeds a node |
@@ -14,6 +15,7 @@ mod directory;
 mod listen;
 mod members;
 mod open;
+mod place;
 mod probe;
 
 use std::io;

@@ -129,7 +129,7 @@ const MESSAGES: &[(&str, &str, &str)] = &[
     ),
     ("raftmap/src/startup/certificates.rs", "raftmap certs", BY_INIT),
     (
-        "raftmap/src/startup/directory.rs",
+        "raftmap/src/startup/place.rs",
         "raftmap member",
         "the_printed_command_replaces_a_lost_disk_and_the_command_of_the_server_stays",
     ),

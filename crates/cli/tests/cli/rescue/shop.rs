@@ -88,13 +88,14 @@ impl Shop {
 
     /// Runs the one command of a machine.
     pub(super) fn serve(&mut self, machine: u64) {
+        self.spawn(machine, &self.serve_line(machine));
+    }
+
+    pub(super) fn serve_line(&self, machine: u64) -> String {
         let members: Vec<_> =
             self.machines.iter().map(|(id, addresses)| format!("{id}={}", addresses.join(","))).collect();
         let members = members.join(",");
-        self.spawn(
-            machine,
-            &format!("raftmap serve --data data-{machine} --certs certs --id {machine} --members {members}"),
-        );
+        format!("raftmap serve --data data-{machine} --certs certs --id {machine} --members {members}")
     }
 
     pub(super) fn spawn(&mut self, machine: u64, line: &str) {
@@ -106,6 +107,10 @@ impl Shop {
     pub(super) fn kill(&mut self, machine: u64) {
         self.running.get_mut(&machine).unwrap().kill().unwrap();
         self.exit_code(machine);
+    }
+
+    pub(super) fn signal(&self, machine: u64, name: &str) {
+        self.run(&format!("kill -{name} {}", self.running[&machine].id())).text();
     }
 
     /// Stops the process of a server for a few seconds, which begin before this returns.
