@@ -6,11 +6,12 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
-use raftmap::backup::{BackupError, BackupSummary, is_backup, read_from};
+use raftmap::backup::{BackupError, BackupHeader, BackupSummary, Origin, is_backup, read_from};
 use raftmap::state::{Ingest, SnapshotInstall};
 
 use crate::backup::progress_bar;
 use crate::exit::Failure;
+use crate::output;
 use crate::packing::{self, Unpacked};
 
 /// Files that may be meant as a backup: their signatures with their offsets, and what to do.
@@ -101,4 +102,14 @@ impl BackupFile {
             error => Failure::Failed(format!("{path}: {error}")),
         }
     }
+}
+
+/// Describes the origin of a backup.
+pub(crate) fn describe(header: &BackupHeader) -> String {
+    let (server, program) = (header.server, &header.program);
+    let how = match header.origin {
+        Origin::Cluster => format!("taken from server {server}"),
+        Origin::Survivor => format!("recovered from the directory of server {server}"),
+    };
+    format!("{how} by raftmap {program} on {}", output::utc(header.made_at_ms))
 }

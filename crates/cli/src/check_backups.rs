@@ -8,11 +8,10 @@ use indicatif::ProgressBar;
 use raftmap::backup::{BackupSummary, is_backup};
 use serde_json::{Value, json};
 
-use crate::backup_file::BackupFile;
+use crate::backup_file::{self, BackupFile};
 use crate::cluster_label::{ClusterLabel, OnlyIdentity};
 use crate::exit::Failure;
 use crate::output::{self, counted};
-use crate::restore;
 
 /// An intact backup.
 struct Checked<'a> {
@@ -75,7 +74,7 @@ pub(crate) fn one(path: &Path, as_json: bool) -> Result<(), Failure> {
 
 pub(crate) fn describe(BackupSummary { header, keys, .. }: &BackupSummary, cluster: &ClusterLabel) -> String {
     let (revision, keys) = (header.position.index, counted(*keys, "key"));
-    format!("revision {revision}, {keys}, cluster {cluster}, {}", restore::describe(header))
+    format!("revision {revision}, {keys}, cluster {cluster}, {}", backup_file::describe(header))
 }
 
 /// The entries of a folder.

@@ -119,7 +119,7 @@ impl Recover {
     }
 }
 
-fn failure(error: RecoverError) -> Failure {
+pub(super) fn failure(error: RecoverError) -> Failure {
     match error {
         RecoverError::Stopped(error) => super::check::failure(error),
         RecoverError::Nothing { .. } => Failure::Damaged(error.to_string()),

@@ -5,19 +5,18 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raftmap::backup::{
-    BackupHeader, BackupSummary, Origin, RestoreError, RestorePlan, generation_of, restore_from,
-};
+use raftmap::backup::{BackupSummary, OutFile, RestoreError, RestorePlan, generation_of, restore_from};
 use raftmap::startup::{parse_id, parse_member};
+use raftmap::stopped::Survivor;
 use raftmap::tls::identity::ClusterName;
 use raftmap_log::ServerAddresses;
 use raftmap_raft::NodeId;
 use serde_json::json;
 
-use super::backup_file::BackupFile;
+use super::backup_file::{BackupFile, describe};
 use super::exit::{self, Failure};
 use super::init::hosts_of;
-use super::output;
+use super::{check, output, recover};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -25,9 +24,11 @@ Examples:
     raftmap restore shop.backup --cluster shop-2 --data data --id 1 --member 1=host1:7001,host1:7000 \\
       --member 2=host2:7001,host2:7000 --member 3=host3:7001,host3:7000
   Then, with certificates for the new name (`raftmap certs --cluster shop-2 ...`):
-    raftmap serve --data data --certs certs";
+    raftmap serve --data data --certs certs
+  A separate cluster for staging, from the copied volume of a server:
+    raftmap restore /mnt/copy/data --cluster staging --data data --id 1 --member 1=staging1";
 
-/// Create the data directory of a server in a new cluster, from a backup
+/// Create the data directory of a server in a new cluster, from a backup or a copy
 ///
 /// The new cluster needs a new name, so that servers of the old one cannot join it. Keys keep their revisions and expiry times, and
 /// sessions continue. New revisions are higher than all that the old cluster has returned. Restore the same file with the same options on
@@ -36,7 +37,7 @@ Examples:
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Restore {
-    /// Backup file, or - for standard input; it may be compressed with gzip or zstd
+    /// Backup file, or - for standard input; it may be compressed with gzip or zstd. Or a data directory on which no server runs
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
@@ -76,10 +77,13 @@ impl Restore {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let Self { file, cluster, data, id, members, generation, as_etcd, json: as_json } = self;
         let count = output::counted(members.len() as u64, "member");
-        let file = BackupFile::open(&file)?;
         // The disk that has room for the data has room for a copy of the backup, too.
         let near = data.ancestors().find(|folder| folder.is_dir()).unwrap_or(Path::new("."));
-        let file = file.rereadable(near)?;
+        let file = if file.is_dir() {
+            back_up_directory(&file, near)?
+        } else {
+            BackupFile::open(&file)?.rereadable(near)?
+        };
         let next = next_steps(&data, &cluster, &members, as_etcd);
         let plan = RestorePlan { cluster: cluster.clone(), node: id, members };
         let directory = if as_etcd { data.join(raftmap_etcd::program::DATA_DIRECTORY) } else { data.clone() };
@@ -124,6 +128,19 @@ impl Restore {
     }
 }
 
+/// Writes a nameless backup of a data directory into `folder`. The directory stays as it is.
+fn back_up_directory(named: &Path, folder: &Path) -> Result<BackupFile, Failure> {
+    let scratch = tempfile::Builder::new().prefix("raftmap-restore-").tempdir_in(folder);
+    let scratch = scratch.map_err(|error| Failure::io("create a folder in", folder, &error))?;
+    let mut copy = Survivor::look(&check::data_directory(named), scratch.path()).map_err(check::failure)?;
+    let path = scratch.path().join("backup");
+    let lost = copy.write_copy(OutFile::create(&path, false)?).map_err(recover::failure)?;
+    copy.wrong.iter().chain(&lost).for_each(|sentence| note!("warning: {sentence}"));
+    let mut file = BackupFile::open(&path)?;
+    named.clone_into(&mut file.path);
+    Ok(file)
+}
+
 fn next_steps(data: &Path, cluster: &ClusterName, members: &[ServerAddresses], as_etcd: bool) -> String {
     let data = output::quoted(data);
     if as_etcd {
@@ -148,14 +165,4 @@ fn failure(file: &BackupFile, error: RestoreError) -> Failure {
         RestoreError::Init(error) => error.into(),
         error => Failure::Failed(format!("{}: {error}", file.path.display())),
     }
-}
-
-/// Describes the origin of a backup.
-pub(super) fn describe(header: &BackupHeader) -> String {
-    let (server, program) = (header.server, &header.program);
-    let how = match header.origin {
-        Origin::Cluster => format!("taken from server {server}"),
-        Origin::Survivor => format!("recovered from the directory of server {server}"),
-    };
-    format!("{how} by raftmap {program} on {}", output::utc(header.made_at_ms))
 }

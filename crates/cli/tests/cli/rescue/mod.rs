@@ -1,6 +1,7 @@
 //! Starts, replacements and rescues of `raftmap serve`. Each printed command runs as printed.
 
 mod backups;
+mod copies;
 mod dead_ends;
 mod messages;
 mod printed;

@@ -1,5 +1,6 @@
 //! Recovers data after the loss of a majority.
 
+use std::convert::identity;
 use std::path::Path;
 
 use raftmap_client::with_causes;
@@ -218,6 +219,20 @@ impl Survivor {
         Ok((self.save(out, written, Some(&mut lost))?, lost))
     }
 
+    /// Writes a backup for a separate cluster, and leaves the directory as it is. Equal directories give equal files,
+    /// so that servers which are restored from them accept each other. Returns a sentence about each damaged key.
+    ///
+    /// # Errors
+    /// Fails if data cannot be read or written.
+    #[doc(hidden)]
+    pub fn write_copy(&mut self, mut out: OutFile) -> Result<Vec<String>, RecoverError> {
+        let mut lost = Vec::new();
+        let without_clock = |header: BackupHeader| BackupHeader { made_at_ms: header.log_time_ms, ..header };
+        self.read_all(Some(&mut lost), without_clock, |part| Ok(out.write(part)?))?;
+        out.commit()?;
+        Ok(lost)
+    }
+
     /// Creates the state machine of a new cluster in the new directory `state`, as a restore of this server's backup
     /// would. Also returns a sentence about each damaged key.
     ///
@@ -234,7 +249,7 @@ impl Survivor {
         let mut reader =
             BackupReader::new(OfNewCluster::new(ingest.map_err(StateError::from)?, position.index));
         let mut lost = Vec::new();
-        self.read_all(Some(&mut lost), |part| Ok(reader.feed(part)?))?;
+        self.read_all(Some(&mut lost), identity, |part| Ok(reader.feed(part)?))?;
         let (summary, install) = reader.finish()?;
         drop(install.finish()?);
         Ok((RestoredFrom { position, digest: summary.digest }, lost))
@@ -244,6 +259,7 @@ impl Survivor {
     fn read_all(
         &mut self,
         lost: Option<&mut Vec<String>>,
+        change_header: fn(BackupHeader) -> BackupHeader,
         mut take: impl FnMut(&[u8]) -> Result<(), RecoverError>,
     ) -> Result<(), RecoverError> {
         let node = self.node();
@@ -265,7 +281,7 @@ impl Survivor {
         }
         let snapshot = machine.reader().snapshot()?;
         let header = BackupHeader::of(snapshot.header(), Origin::Survivor, self.cluster(), node);
-        BackupParts::new(&header, &snapshot).try_for_each(|part| take(&part?))?;
+        BackupParts::new(&change_header(header), &snapshot).try_for_each(|part| take(&part?))?;
         if let Some(lost) = lost {
             // A restore discards the history.
             let kept =
@@ -283,7 +299,7 @@ impl Survivor {
     ) -> Result<BackupSummary, RecoverError> {
         // The data is verified while it is written, so that errors are found now, not during a restore.
         let mut reader = BackupReader::new(Discarded);
-        self.read_all(lost, |part| {
+        self.read_all(lost, identity, |part| {
             reader.feed(part)?;
             out.write(part)?;
             written(part.len() as u64);
