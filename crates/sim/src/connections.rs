@@ -2,6 +2,7 @@
 
 use raftmap_raft::NodeId;
 use raftmap_replica::Event;
+use raftmap_replica::copies::{Admission, ProcessId};
 
 use crate::events::SimEvent;
 use crate::network::{Packet, RECONNECT_DELAY, pair};
@@ -18,8 +19,14 @@ impl World {
         if self.network.is_connected(a, b) {
             return Ok(());
         }
-        let is_running = |id: &NodeId| self.servers[id].is_up() && !self.servers[id].paused;
-        if !is_running(&a) || !is_running(&b) || !self.network.is_open(ends) {
+        let takes_part = |id, other| {
+            let server = &self.servers[&id];
+            let is_admitted = self.admission(other, id, ProcessId(server.incarnation)) == Admission::Admit;
+            is_admitted
+                && self.responds(id)
+                && server.running.as_ref().is_some_and(|running| !running.is_held)
+        };
+        if !takes_part(a, b) || !takes_part(b, a) || !self.network.is_open(ends) {
             let delay = RECONNECT_DELAY.draw(&mut self.rng);
             self.schedule(delay, SimEvent::Connect(ends));
             return Ok(());

@@ -278,6 +278,7 @@ impl World {
                 )
             }
             Notice::Raft(RaftEvent::Repaired { .. }) | Notice::Joined(_) => {
+                self.server(id).copy = None;
                 self.budget.joined(id);
                 self.end_damage_if_complete(id);
                 self.oracle.repaired(id);

@@ -44,6 +44,10 @@ pub(crate) enum SimEvent {
     /// A server reads its state machine for a request.
     Read(NodeId, Attempt),
     Start(NodeId),
+    /// A server on a copy of its directory asks whether it may take part.
+    CheckCopy(NodeId),
+    /// The twin with this number takes its next step.
+    Twin(usize),
     /// A server is upgraded to the new version.
     Upgrade(NodeId),
     /// A paused server resumes. The number is its `incarnation` (start count) when it was paused.
@@ -102,6 +106,7 @@ impl SimEvent {
             | Self::Space(id)
             | Self::Probed(id)
             | Self::StateDropped(id)
+            | Self::CheckCopy(id)
             | Self::Scrub(id)
             | Self::Read(id, _)
             | Self::Request(id, _) => Some(*id),

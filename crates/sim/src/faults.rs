@@ -127,6 +127,8 @@ impl World {
             }
             Fault::Members(change) => self.change_members(change),
             Fault::Wipe { target, down } => self.wipe(target, down),
+            Fault::Twins { target, age, start } => self.plan_twins(target, age, start),
+            Fault::CopyAll { down } => self.copy_cluster(down),
             Fault::Upgrade { server } => return self.upgrade(server),
             Fault::ClientsCut { target, duration } => {
                 let id = self.resolve(target);

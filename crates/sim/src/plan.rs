@@ -16,7 +16,7 @@ use self::generate::{DRAWN_SEPARATELY, FaultGenerator, upgrades, wipes};
 use crate::time::Time;
 
 pub use self::environment::{Environment, Spread, Versioned};
-pub use self::faults::{CLASSES, Class, Crash, Fault, Handicap, MembersChange, Planned, Target};
+pub use self::faults::{CLASSES, Class, Crash, Fault, Handicap, MembersChange, Planned, Target, TwinStart};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
@@ -100,6 +100,10 @@ impl Plan {
             let mut generator = FaultGenerator { rng: &mut rng, nodes: voters };
             faults.extend(generator.handicaps(faults_end));
             last_handicap = Some(generator.handicap());
+        }
+        let mut rng = Rng::with_seed(seed ^ 0x7_3145);
+        if choice.classes.contains(&Class::Twins) || (choice.classes.is_empty() && rng.u32(..3) == 0) {
+            faults.extend(FaultGenerator { rng: &mut rng, nodes }.twins(faults_end));
         }
         faults.retain(|planned| planned.at < faults_end);
         faults.sort_by_key(|planned| planned.at);

@@ -10,6 +10,7 @@ use raftmap_log::{
     Identity, Log, LogError, LogOptions, LogReader, MemDisk, MemDiskOptions, OpenError, ServerAddresses,
 };
 use raftmap_raft::{Config, Ctx, Entry, GroupId, LogIndex, LogPosition, NodeId, StateId, Write};
+use raftmap_replica::copies::Standing;
 use raftmap_replica::{
     CompactionConfig, Event, FoundState, JoinState, LogSize, Now, Replica, ReplicaConfig, Serves, StartError,
     StateWorker, Ticks, member_of, restore,
@@ -18,6 +19,7 @@ use raftmap_state::{
     Damage, Engine, Member, MemoryEngine, Reader, Row, SessionLimits, Snapshot, StateMachine,
 };
 
+use crate::copy_model::Age;
 use crate::plan::{Environment, Plan, Versioned};
 use crate::served::Served;
 use crate::time::Time;
@@ -82,6 +84,8 @@ pub(crate) struct Server {
     /// The disk operation that fails or has failed.
     pub(crate) error_armed: Option<u64>,
     pub(crate) served: Served,
+    /// Set while its directory is a copy.
+    pub(crate) copy: Option<Age>,
     versioned: Option<Versioned>,
     /// Draws the seed of the replica at each start.
     replica_seeds: Rng,
@@ -96,6 +100,9 @@ pub(crate) struct Running {
     pub(crate) worker: StateWorker<MemoryEngine>,
     pub(crate) state: Reader<MemoryEngine>,
     pub(crate) serves: Serves,
+    /// Whether it has started on a copy, and does not connect yet.
+    pub(crate) is_held: bool,
+    pub(crate) as_copy: Option<Standing>,
     /// Whether the state was wrong at any time since it was opened, so that its change log is unreliable.
     pub(crate) had_wrong_state: bool,
     /// The last leader that it has heard, and how far the latest log time that it has received from that leader, or
@@ -203,6 +210,7 @@ impl Server {
             silent_error: None,
             error_armed: None,
             served: Served::default(),
+            copy: None,
             versioned: environment.versioned,
             replica_seeds: rng.fork(),
         }
@@ -216,7 +224,7 @@ impl Server {
         self.engines = BTreeMap::from([(StateId(0), MemoryEngine::new())]);
         (self.corrupted_row, self.misapplies) = (None, false);
         self.doubtful_states.clear();
-        self.served = Served::default();
+        (self.served, self.copy) = (Served::default(), None);
     }
 
     /// Starts the server with the data on its disk.
@@ -248,7 +256,10 @@ impl Server {
         };
         let mut reader = log.reader();
         let entries = read_all(&mut reader, base.index, last).map_err(StartFailure::disk)?;
-        let running = Running {
+        let served = recovered.applied.unwrap_or_default().max(worker.machine().applied());
+        let mut running = Running {
+            is_held: self.copy.is_some(),
+            as_copy: None,
             member: member_of(&recovered.identity),
             replica: Replica::new(config, restored, LogSize::of(&recovered), worker.view()),
             reader,
@@ -271,6 +282,7 @@ impl Server {
             transfer: None,
             requests: BTreeMap::new(),
         };
+        running.as_copy = self.copy.and(Standing::of_copy(&running.replica.status().raft, served));
         self.running = Some(Box::new(running));
         Ok(Started { base, entries })
     }

@@ -3,6 +3,7 @@
 use raftmap_raft::{LogIndex, NodeId};
 use raftmap_replica::ReplicaStatus;
 
+use crate::copy_model::Age;
 use crate::events::SimEvent;
 use crate::oracle::{Checked, broken};
 use crate::server::{StartFailure, Started};
@@ -53,7 +54,11 @@ impl World {
             }
             self.budget.joined_incomplete(id);
         }
-        if (!status.damaged || formation_wait.is_some()) && !status.state_lost {
+        let copy = self.servers[&id].copy;
+        if copy.is_some() {
+            self.schedule(Time(3), SimEvent::CheckCopy(id));
+        }
+        if (!status.damaged || formation_wait.is_some()) && !status.state_lost && copy != Some(Age::Old) {
             self.budget.mark_intact(id);
         }
         self.oracle.started(id, base.index, &entries, hard_state)?;

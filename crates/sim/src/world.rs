@@ -11,6 +11,7 @@ use raftmap_state::LEVEL_FIRST;
 
 use crate::budget::Budget;
 use crate::clients::{Attempt, Clients};
+use crate::copy_model::Twin;
 use crate::etcd_model::EtcdCalls;
 use crate::events::{Scheduled, SimEvent};
 use crate::large_model::LargeWrites;
@@ -109,6 +110,8 @@ pub(crate) struct World {
     pub(crate) level_proposed: u8,
     /// The initial members and their feature level, once a server has stored them.
     pub(crate) founders: Option<FormationRecord>,
+    /// By number; `None` once a twin has ended.
+    pub(crate) twins: Vec<Option<Twin>>,
 }
 
 impl World {
@@ -154,6 +157,7 @@ impl World {
             misapplied: BTreeSet::new(),
             level_proposed: LEVEL_FIRST,
             founders: None,
+            twins: Vec::new(),
         }
     }
 
@@ -323,6 +327,8 @@ impl World {
             SimEvent::Scrub(id) => self.scrub(id),
             SimEvent::Read(id, attempt) => self.read(id, attempt),
             SimEvent::Start(id) => self.start(id),
+            SimEvent::CheckCopy(id) => self.check_copy(id),
+            SimEvent::Twin(number) => self.step_twin(number),
             SimEvent::Upgrade(id) => self.upgrade(id),
             SimEvent::Resume(id, incarnation) => self.resume(id, incarnation),
             SimEvent::Fault(index) => self.inject(index),

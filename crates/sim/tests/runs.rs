@@ -48,6 +48,8 @@ fn many_seeds_keep_all_guarantees() {
         "writes refused after a change of users",
         "entries during a bulk deletion",
         "large writes",
+        "twins that exit",
+        "copies that a leader repairs",
         "large writes that lacked a part",
         "histories that began at feature level 9",
     ] {

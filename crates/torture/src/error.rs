@@ -57,6 +57,9 @@ pub enum Failure {
     /// A server that lags or restarts exceeds a bound, or holds up the others.
     #[error("{0}")]
     Unequal(String),
+    /// A copy of a server was taken for the original, or has not worked on its own.
+    #[error("a twin of server {0}")]
+    Twin(String),
     /// Under constant load, a resource or a latency keeps growing, or nothing succeeds.
     #[error("{0}")]
     Soak(String),
@@ -78,7 +81,7 @@ impl Failure {
             Self::Cluster(_) | Self::Unexpected { .. } | Self::History { .. } | Self::Soak(_) => true,
             Self::Watch(_) | Self::Lock(_) | Self::Redis(_) | Self::Etcd { .. } | Self::Neighbors(_) => true,
             Self::Differs(_) | Self::Lost { .. } | Self::WrongExit { .. } | Self::Members(_) => true,
-            Self::Unequal(_) => true,
+            Self::Unequal(_) | Self::Twin(_) => true,
             Self::Machine { .. } | Self::Client(_) | Self::Unsupported(_) => false,
         }
     }

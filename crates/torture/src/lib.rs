@@ -27,6 +27,7 @@ mod soak;
 mod stale_reads;
 mod supported;
 mod torture;
+mod twins;
 mod unequal;
 mod volumes;
 mod watcher;

@@ -186,7 +186,8 @@ fn run(arguments: &RunArguments) -> Result<bool> {
         false => arguments.faults.clone(),
     };
     let is_supported = |class: &Class| {
-        supported.missing(*class).is_none() && (arguments.soak.is_none() || *class != Class::Members)
+        supported.missing(*class).is_none()
+            && (arguments.soak.is_none() || !matches!(class, Class::Members | Class::Twins))
     };
     let (classes, mut skipped): (Vec<Class>, Vec<Class>) = requested.into_iter().partition(is_supported);
     let (always, skipped_always): (Vec<Class>, Vec<Class>) =

@@ -46,6 +46,8 @@ pub enum Class {
     Power,
     /// Add, remove and replace servers, in addition to other faults.
     Members,
+    /// Start copies of servers beside the originals, before the other faults.
+    Twins,
 }
 
 impl Class {
@@ -94,6 +96,7 @@ impl Fault {
             matches!(class, Class::Kill | Class::Power | Class::Pause | Class::Disconnect);
         let target = match rng.u32(..6) {
             0 | 1 => Target::Leader,
+            2..=4 if class == Class::Twins => Target::All,
             2 if may_affect_several => Target::All,
             3 if may_affect_several => Target::Some(2),
             _ => Target::Some(1),

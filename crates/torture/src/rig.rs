@@ -182,7 +182,7 @@ impl Rig {
                 let by_ms = pick(random, &[2_000, -2_000, 3_600_000, -3_600_000]);
                 self.set_fault(id, SystemFault::Clock(by_ms))?;
             }
-            Class::Members => {}
+            Class::Members | Class::Twins => {}
         }
         Ok(())
     }
@@ -203,7 +203,7 @@ impl Rig {
                 }
                 Class::Pause => self.resume(id)?,
                 Class::Partition | Class::OneWay | Class::SlowLinks => self.links.heal()?,
-                Class::Disconnect | Class::Members => {}
+                Class::Disconnect | Class::Members | Class::Twins => {}
                 Class::SlowDisk | Class::BadReads | Class::SlowApplying | Class::Clock => {
                     self.clear_faults(id)?
                 }

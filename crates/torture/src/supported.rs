@@ -56,7 +56,7 @@ impl SupportedFaults {
                 self.missing_for_shim.as_deref()
             }
             Class::FullDisk | Class::SmallDisk | Class::Power => self.missing_for_volumes.as_deref(),
-            Class::SlowLinks | Class::Disconnect => self.missing_for_proxies.as_deref(),
+            Class::SlowLinks | Class::Disconnect | Class::Twins => self.missing_for_proxies.as_deref(),
             Class::Kill | Class::Pause | Class::Partition | Class::OneWay | Class::Members => None,
         }
     }

@@ -34,6 +34,7 @@ use crate::rig::Rig;
 use crate::shim::Shim;
 use crate::stale_reads::{StaleReaders, StaleReads};
 use crate::supported::SupportedFaults;
+use crate::twins::Twins;
 use crate::unequal;
 use crate::volumes::Volumes;
 use crate::watcher::Watcher;
@@ -135,6 +136,7 @@ struct Run<'a> {
     /// The records at the end of each round. Nothing writes to these keys afterwards.
     final_records: Vec<Records>,
     stale_reads: StaleReads,
+    twins: Twins,
     report: Report,
 }
 
@@ -229,7 +231,18 @@ impl<'a> Run<'a> {
         let operator = Operator::new(settings.server_program.clone(), members);
         let (final_records, events, report) = (Vec::new(), Vec::new(), Report::default());
         let (etcd_clients, stale_reads) = (None, StaleReads::default());
-        Ok(Self { settings, rig, operator, client, etcd_clients, events, final_records, stale_reads, report })
+        Ok(Self {
+            settings,
+            rig,
+            operator,
+            client,
+            etcd_clients,
+            events,
+            final_records,
+            stale_reads,
+            twins: Twins::default(),
+            report,
+        })
     }
 
     async fn round(&mut self, round: u64, faults: &[Fault], seed: u64) -> Result<String, Failure> {
@@ -263,6 +276,11 @@ impl<'a> Run<'a> {
         }
         let stale_readers = StaleReaders::start(&self.rig.cluster).await?;
         sleep(QUIET_TIME).await;
+        if let Some(fault) = faults.iter().find(|fault| fault.class == Class::Twins) {
+            let ids = self.rig.targets(fault).await?;
+            *self.report.faults.entry(fault.class).or_default() += ids.len() as u64;
+            self.events.push(self.twins.start(&mut self.rig.cluster, &ids, fault.random).await?);
+        }
         self.inject_faults(faults).await?;
         self.rig.end_faults()?;
         self.events.extend(self.operator.finish(&mut self.rig).await?);
@@ -288,6 +306,7 @@ impl<'a> Run<'a> {
         }
         let etcd_line = self.finish_etcd_clients(faults).await?;
         self.agree().await?;
+        self.twins.finish(&self.client).await?;
         let mut history = read_histories(&histories).map_err(machine_error("read a history"))?;
         let acknowledged = self.report.acknowledged_writes;
         let line = self.count_outcomes(&history);
@@ -352,7 +371,7 @@ impl<'a> Run<'a> {
     async fn inject_faults(&mut self, faults: &[Fault]) -> Result<(), Failure> {
         let began = tokio::time::Instant::now();
         let mut active: Vec<(Duration, &Fault, Vec<NodeId>)> = Vec::new();
-        let mut planned = faults.iter().peekable();
+        let mut planned = faults.iter().filter(|fault| fault.class != Class::Twins).peekable();
         loop {
             active.sort_by_key(|(until, _, _)| *until);
             let next_end = active.first().map(|(until, _, _)| *until);
@@ -393,6 +412,7 @@ impl<'a> Run<'a> {
         }
         let affected = self.rig.inject(fault).await?;
         *count += affected.len() as u64;
+        self.twins.restart()?;
         self.events.push(fault.describe(&affected));
         Ok(affected)
     }

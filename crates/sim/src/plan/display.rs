@@ -95,6 +95,13 @@ impl fmt::Display for Fault {
             }
             Self::Members(MembersChange::Remove(_)) => f.write_str("a voter is removed"),
             Self::Wipe { target, down } => write!(f, "{target} gets a new disk, after {down} s"),
+            Self::Twins { target: Some(target), age, start } => {
+                write!(f, "a copy of {target} starts after {age} s ({start:?})")
+            }
+            Self::Twins { target: None, age, start } => {
+                write!(f, "copies of all servers start after {age} s ({start:?})")
+            }
+            Self::CopyAll { down } => write!(f, "all servers move to copies, within {down} s"),
             Self::ClientsCut { target, duration } => {
                 write!(f, "clients and {target} are disconnected, for {duration} s")
             }

@@ -52,9 +52,11 @@ pub enum Class {
     Wipes,
     /// Give servers smaller disks, slow or hanging reads, or slow applying.
     Unequal,
+    /// Start copies of servers, beside the originals or in their place.
+    Twins,
 }
 
-pub const CLASSES: [Class; 20] = [
+pub const CLASSES: [Class; 21] = [
     Class::Kill,
     Class::Power,
     Class::Corruption,
@@ -75,6 +77,7 @@ pub const CLASSES: [Class; 20] = [
     Class::Upgrades,
     Class::Wipes,
     Class::Unequal,
+    Class::Twins,
 ];
 
 /// The server that a fault affects.
@@ -110,6 +113,19 @@ pub enum Handicap {
     SmallDisk,
     /// Its disk is so small that the state fills it.
     FullDisk,
+}
+
+/// How an operator starts a copy of a server.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TwinStart {
+    /// On another machine, with the command line of the original.
+    Unchanged,
+    /// With a new address for itself.
+    OwnAddress,
+    /// With new addresses for all members.
+    AllAddresses,
+    /// In place of the original.
+    InPlace,
 }
 
 /// A membership change.
@@ -186,6 +202,10 @@ pub enum Fault {
     Upgrade { server: NodeId },
     /// A server loses its disk and starts with an empty one, if another server still knows that the cluster has formed.
     Wipe { target: Target, down: Time },
+    /// One server is copied, or all if there is no target. The copies start when they have this age.
+    Twins { target: Option<Target>, age: Time, start: TwinStart },
+    /// All servers stop, and start on copies within this time.
+    CopyAll { down: Time },
     /// All messages between clients and a server are lost.
     ClientsCut { target: Target, duration: Time },
 }

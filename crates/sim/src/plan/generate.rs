@@ -6,11 +6,11 @@ use fastrand::Rng;
 use raftmap_raft::NodeId;
 
 use super::environment::Spread;
-use super::faults::{Class, Crash, Fault, Handicap, MembersChange, Planned, Target};
+use super::faults::{Class, Crash, Fault, Handicap, MembersChange, Planned, Target, TwinStart};
 use crate::time::Time;
 
 /// Fault classes with their own random number generators, so that they do not affect the other faults.
-pub(super) const DRAWN_SEPARATELY: [Class; 3] = [Class::Upgrades, Class::Wipes, Class::Unequal];
+pub(super) const DRAWN_SEPARATELY: [Class; 4] = [Class::Upgrades, Class::Wipes, Class::Unequal, Class::Twins];
 
 /// Draws up to three disk wipes in sequence, in one run out of six unless `often` is set. They start either at any
 /// time, or while the cluster forms and soon after.
@@ -78,6 +78,27 @@ impl FaultGenerator<'_> {
         (0..4).map(planned).collect::<Vec<_>>().split_off(self.rng.usize(..4))
     }
 
+    /// Draws twins, or else moves of the whole cluster. With both, a majority could be on copies of different ages,
+    /// which can lose the last writes (docs/guarantees.md).
+    pub(super) fn twins(&mut self, until: Time) -> Vec<Planned> {
+        let (moves, count) = (self.rng.u32(..4) == 0, self.rng.u32(1..=6));
+        let planned = |_| {
+            let at = self.spread(Time(0), until);
+            let starts =
+                [TwinStart::Unchanged, TwinStart::OwnAddress, TwinStart::AllAddresses, TwinStart::InPlace];
+            let (start, target) =
+                (starts[self.rng.usize(..starts.len())], self.rng.bool().then(|| self.target()));
+            let age = if self.rng.bool() { self.duration() } else { self.spread(Time(1), until - at) };
+            let fault = if moves {
+                Fault::CopyAll { down: self.duration() }
+            } else {
+                Fault::Twins { target, age, start }
+            };
+            Planned { at, fault, skipped: false }
+        };
+        (0..count).map(planned).collect()
+    }
+
     /// Draws a duration that is usually short.
     fn duration(&mut self) -> Time {
         let longest = [200, 1_000, 4_000, 15_000][self.rng.usize(..4)];
@@ -123,7 +144,7 @@ impl FaultGenerator<'_> {
                 Fault::Disconnect { a, b }
             }
             // Chaos is part of the environment. The others are drawn elsewhere.
-            Class::Chaos | Class::Upgrades | Class::Wipes | Class::Unequal => return,
+            Class::Chaos | Class::Upgrades | Class::Wipes | Class::Unequal | Class::Twins => return,
             Class::Pauses => Fault::Pause { target: self.target(), duration: self.duration() },
             Class::Clocks => {
                 let jump_max_ms = [100, 5_000, 3_600_000, 365 * 86_400_000][self.rng.usize(..4)];
