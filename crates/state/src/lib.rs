@@ -88,8 +88,8 @@ pub use element_view::{ElementView, Elements, ElementsId, KeyHead, UnreadValue};
 #[doc(hidden)]
 pub use engine::{
     Damage, DamagedValue, DiskEngine, DiskIngest, DiskSnapshot, Engine, FileCheck, FreshDiskEngine, Ingest,
-    Loss, MemoryEngine, MemoryIngest, MemorySnapshot, Repair, Row, RowChange, RowCopy, Snapshot, Usage,
-    awaiting_repairs, shadow, without_waiting,
+    Loss, MemoryEngine, MemoryIngest, MemorySnapshot, ReadMemory, Repair, Row, RowChange, RowCopy, Snapshot,
+    Usage, awaiting_repairs, shadow, without_waiting,
 };
 pub use engine::{DiskOptions, EngineError};
 pub use error::StateError;

@@ -29,6 +29,7 @@ use crate::format::{
 use crate::gaps::Gaps;
 use crate::large::{Lookahead, Stages};
 use crate::level::LEVEL_OF_RENEWALS;
+use crate::limits::answer_bytes;
 use crate::lookup::{read_membership, read_scanned};
 use crate::maps::Maps;
 use crate::overlay::{Buffers, Overlay};
@@ -95,8 +96,8 @@ impl<E: Engine> Persistence<E> {
 /// The distance between two milestones, in log entries; see [`StateMachine::milestone`].
 pub const MILESTONE_ENTRIES: u64 = 64;
 
-/// A commit ends after the entry with which its changes take this much memory, in bytes. Small entries can change many
-/// rows.
+/// A commit ends after the entry with which its changes and results take this much memory, in bytes. Small entries can
+/// change or return many rows.
 const COMMIT_BYTES_MAX: usize = 8 << 20;
 
 /// The context in which a command is applied.
@@ -286,7 +287,13 @@ impl<E: Engine> StateMachine<E> {
         };
         let are_quick = entries.iter().all(|entry| cost.is_quick(entry));
         let snapshot = cost.snapshot;
-        are_quick.then(|| self.apply_now(entries, snapshot))
+        are_quick.then(|| {
+            let mut outcomes = self.apply_now(entries, snapshot)?;
+            if outcomes.len() < entries.len() {
+                outcomes.extend(self.apply(&entries[outcomes.len()..])?);
+            }
+            Ok(outcomes)
+        })
     }
 
     /// Applies the next entries after [`Self::applied`] in one atomic commit of the engine, or in several if they
@@ -296,6 +303,20 @@ impl<E: Engine> StateMachine<E> {
     /// After any error the node must stop. The engine has no entry in part, and the state machine applies
     /// nothing more.
     pub fn apply(&mut self, entries: &[Entry]) -> Result<Vec<Outcome>, StateError> {
+        let mut outcomes = self.apply_first(entries)?;
+        while outcomes.len() < entries.len() {
+            outcomes.extend(self.apply_first(&entries[outcomes.len()..])?);
+        }
+        Ok(outcomes)
+    }
+
+    /// Like [`Self::apply`], but only for the entries of the first commit. Small entries can have large results, which the
+    /// caller can pass on before it continues.
+    ///
+    /// # Errors
+    /// See [`Self::apply`].
+    #[doc(hidden)]
+    pub fn apply_first(&mut self, entries: &[Entry]) -> Result<Vec<Outcome>, StateError> {
         if !self.stopped
             && let Err(error) = self.engine.wait_for_room()
         {
@@ -315,11 +336,7 @@ impl<E: Engine> StateMachine<E> {
             return Err(StateError::Stopped);
         }
         let mut outcomes = Vec::with_capacity(entries.len());
-        let mut applied = self.apply_batch(entries, snapshot, &mut outcomes);
-        while applied.is_ok() && outcomes.len() < entries.len() {
-            let room = self.engine.wait_for_room().map_err(StateError::from);
-            applied = room.and_then(|()| self.apply_batch(&entries[outcomes.len()..], None, &mut outcomes));
-        }
+        let applied = self.apply_batch(entries, snapshot, &mut outcomes);
         self.stopped = applied.is_err();
         applied.map(|()| outcomes)
     }
@@ -358,6 +375,8 @@ impl<E: Engine> StateMachine<E> {
             if self.applied.offset != offset {
                 times_changed_at = Some(entry.index);
             }
+            let answer_bytes = result.as_ref().map_or(0, answer_bytes);
+            overlay.add_bytes(usize::try_from(answer_bytes).unwrap_or(COMMIT_BYTES_MAX));
             outcomes.push(Outcome { index: entry.index, result });
             if std::mem::take(&mut self.has_committed_stage) || overlay.bytes() >= COMMIT_BYTES_MAX {
                 break;

@@ -274,6 +274,13 @@ impl<'a, E: Engine> Overlay<'a, E> {
         self.unordered = Unordered::MapsAndDeadlines;
     }
 
+    /// See [`Engine::wait_for_memory`].
+    pub(crate) fn wait_for_memory(&mut self) -> Result<(), EngineError> {
+        // A snapshot keeps rows in memory. The next one shows the same state.
+        self.below.take();
+        self.engine.wait_for_memory()
+    }
+
     /// Makes room for about this many further changes at once.
     pub(crate) fn reserve(&mut self, count: usize) {
         self.rows.reserve(count);
@@ -530,6 +537,10 @@ impl<'a, E: Engine> Overlay<'a, E> {
     pub(crate) fn into_batch(self) -> Vec<RowChange> {
         self.buffers.last_rows = self.rows.len().min(EXPECTED_ROWS_MAX);
         let history = self.history.into_iter().map(|(key, row)| (key, Some(row)));
-        self.rows.into_iter().map(|(key, row)| (key, row.value)).chain(history).collect()
+        // Each `collect` reuses the memory of its input. One chain would hold all rows twice.
+        let rows: Vec<_> = self.rows.into_iter().collect();
+        let mut batch: Vec<_> = rows.into_iter().map(|(key, row)| (key, row.value)).collect();
+        batch.extend(history);
+        batch
     }
 }

@@ -46,8 +46,9 @@ const LAYER_FRACTION: u64 = 16;
 /// With less free space than this in the newest layer, in bytes, a commit may fill it, so `has_room` is false.
 const ROOM_BYTES_MIN: u64 = 1 << 20;
 
-/// A batch with this many rows is a layer of its own.
+/// A batch with this many rows or bytes is a layer of its own.
 const OWN_LAYER_ROWS: usize = 1 << 16;
+const OWN_LAYER_BYTES: usize = 32 << 20;
 
 /// An engine on disk.
 #[derive(Clone)]
@@ -130,6 +131,12 @@ impl DiskEngine {
         self.core.recent.crowding_views(bytes_max)
     }
 
+    /// The memory of very large batches that are not on disk yet, or that snapshots still keep. This does not block.
+    #[doc(hidden)]
+    pub fn large_batch_bytes(&self) -> usize {
+        self.core.recent.large_batch_bytes()
+    }
+
     /// Reads from the disk, past all caches. The caller can tell from the duration whether reads work.
     #[doc(hidden)]
     pub fn probe(&self) {
@@ -194,7 +201,8 @@ impl Core {
     fn commit(&self, batch: Vec<RowChange>) -> Result<(), EngineError> {
         self.flusher.check()?;
         let mut writer = self.writer();
-        let room_bytes = if batch.len() < OWN_LAYER_ROWS {
+        let bytes = batch.iter().map(|(key, value)| key.len() + value.as_ref().map_or(0, Bytes::len));
+        let room_bytes = if batch.len() < OWN_LAYER_ROWS && bytes.sum::<usize>() < OWN_LAYER_BYTES {
             writer.layer_full_at.saturating_sub(self.recent.commit(&batch) as u64)
         } else {
             self.flusher.seal();
@@ -328,6 +336,14 @@ impl Engine for DiskEngine {
     fn wait_for_room(&self) -> Result<(), EngineError> {
         self.versions().write_if_full()?;
         self.core.wait_for_room()
+    }
+
+    fn wait_for_memory(&self) -> Result<(), EngineError> {
+        // As for the size of layers, the cache tells how much memory there is.
+        if self.large_batch_bytes() as u64 > self.core.cache_bytes {
+            self.core.flusher.wait_for_all()?;
+        }
+        Ok(())
     }
 
     fn file_value(&self, value: &[u8]) -> Option<Address> {

@@ -24,6 +24,7 @@ mod merge;
 mod options;
 mod priority;
 mod read_ahead;
+mod read_memory;
 mod recent;
 mod repair;
 mod sorted_batch;
@@ -48,6 +49,8 @@ pub use self::files::FileCheck;
 pub use self::memory::{Damage, MemoryEngine, MemoryIngest, MemorySnapshot};
 pub use self::options::DiskOptions;
 pub(crate) use self::read_ahead::ReadAhead;
+pub use self::read_memory::ReadMemory;
+pub(crate) use self::read_memory::reserve_for_read;
 pub use self::repair::{DamagedValue, Loss, Repair, RowCopy};
 pub use self::values::{awaiting_repairs, without_waiting};
 use crate::address::Address;
@@ -74,6 +77,15 @@ pub trait Engine: Clone + Send + Sync + 'static {
     /// # Errors
     /// If the engine failed. It must not be used any more, and the node must stop.
     fn wait_for_room(&self) -> Result<(), EngineError> {
+        Ok(())
+    }
+
+    /// Blocks until very large batches have left the memory. Call this before building another one.
+    ///
+    /// # Errors
+    /// As for [`Self::wait_for_room`].
+    #[doc(hidden)]
+    fn wait_for_memory(&self) -> Result<(), EngineError> {
         Ok(())
     }
 

@@ -27,6 +27,9 @@ use crate::format::layout::{self, Part};
 /// The approximate memory of a row in addition to its key and value.
 const ROW_OVERHEAD_BYTES: usize = 176;
 
+/// The same in a [`SortedBatch`].
+const SORTED_ROW_BYTES: usize = 96;
+
 /// The number of a commit.
 type Sequence = u64;
 
@@ -45,6 +48,8 @@ struct State {
     sealed: Vec<Arc<Layer>>,
     /// Layers whose rows are in tables, and since when. Views may still keep them. Oldest first.
     flushed: Vec<(Weak<Layer>, Instant)>,
+    /// The layers of very large batches, with their memory.
+    large: Vec<(Weak<Layer>, usize)>,
     /// The number of open views for each commit that they show.
     open: BTreeMap<Sequence, usize>,
 }
@@ -170,10 +175,19 @@ impl Recent {
             rows.removed += usize::from(value.is_none());
             true
         });
+        let memory_bytes = rows.bytes - batch.len() * (ROW_OVERHEAD_BYTES - SORTED_ROW_BYTES);
         rows.sorted = SortedBatch::new(batch);
         let mut state = self.state();
         state.removals = removals;
-        (state.newest, state.committed) = (Arc::new(Layer { rows: RwLock::new(rows) }), since);
+        let layer = Arc::new(Layer { rows: RwLock::new(rows) });
+        state.large.retain(|(layer, _)| layer.strong_count() > 0);
+        state.large.push((Arc::downgrade(&layer), memory_bytes));
+        (state.newest, state.committed) = (layer, since);
+    }
+
+    /// See [`super::DiskEngine::large_batch_bytes`].
+    pub(super) fn large_batch_bytes(&self) -> usize {
+        self.state().large.iter().filter(|(layer, _)| layer.strong_count() > 0).map(|(_, bytes)| bytes).sum()
     }
 
     /// Opens a view of everything committed so far. Calls `open_tables` for a view of the tables at the same moment.

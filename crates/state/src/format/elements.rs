@@ -23,7 +23,16 @@ impl ElementChanges {
     /// # Panics
     /// If a name is longer than [`ELEMENT_NAME_BYTES_MAX`].
     pub fn new<N: AsRef<[u8]>, V: AsRef<[u8]>>(changes: impl IntoIterator<Item = (N, Option<V>)>) -> Self {
-        let mut out = BytesMut::new();
+        Self::with_capacity(0, changes)
+    }
+
+    /// Like [`Self::new`], for an encoding of at most about this size. A buffer that grows is in memory twice.
+    #[doc(hidden)]
+    pub fn with_capacity<N: AsRef<[u8]>, V: AsRef<[u8]>>(
+        bytes: usize,
+        changes: impl IntoIterator<Item = (N, Option<V>)>,
+    ) -> Self {
+        let mut out = BytesMut::with_capacity(bytes);
         for (name, value) in changes {
             assert!(name.as_ref().len() <= ELEMENT_NAME_BYTES_MAX, "the name of an element is too long");
             put_bytes(&mut out, name.as_ref());
@@ -52,6 +61,21 @@ impl ElementChanges {
         &self.0
     }
 
+    /// Removes and returns the first changes: as many as fit in `bytes_max`, but at least one.
+    pub(crate) fn split_first(&mut self, bytes_max: usize) -> Self {
+        let (mut rest, mut bytes) = (self.0.clone(), 0);
+        loop {
+            let mut decoder = Decoder::new(rest);
+            let is_change = decode_change(&mut decoder).is_ok();
+            rest = decoder.rest();
+            let end = self.0.len() - rest.len();
+            if !is_change || (end > bytes_max && bytes > 0) {
+                return Self(self.0.split_to(bytes));
+            }
+            bytes = end;
+        }
+    }
+
     /// The changes: a name with its new value, or with `None` if it is removed.
     pub fn iter(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + use<> {
         let mut decoder = Decoder::new(self.0.clone());
@@ -72,6 +96,15 @@ fn decode_change(decoder: &mut Decoder) -> Result<(Bytes, Option<Bytes>), Decode
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn changes_are_split_between_elements() {
+        let all = [("a", Some("a long value")), ("b", None), ("c", Some("x")), ("d", None)];
+        let mut rest = ElementChanges::new(all);
+        for expected in [&all[..1], &all[1..3], &all[3..], &[]] {
+            assert_eq!(rest.split_first(8), ElementChanges::new(expected.iter().copied()));
+        }
+    }
 
     #[test]
     fn changes_have_the_documented_encoding_and_other_bytes_are_refused() {

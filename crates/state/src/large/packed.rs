@@ -7,12 +7,14 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::command::{Blocks, Body, Command, Commit, Part, Predecessor, StageId, Write, WriteId};
 use crate::format::{Block, OpenBlock};
 use crate::map_name::MapName;
-use crate::request::{Condition, Expected, Operation, Txn};
+use crate::request::{Condition, ElementsEntry, Expected, Operation, Txn};
 use crate::validate::{InvalidRequest, check_possible_condition, check_possible_operation};
 
 /// The limits of a block, unless it has only one item. A server reads the keys of a block in one step.
 const BLOCK_BYTES_MAX: usize = 512 << 10;
 const BLOCK_ITEMS_MAX: usize = 2048;
+/// A block with more unused capacity is copied when it ends.
+const UNUSED_BYTES_MAX: usize = 32 << 10;
 
 /// The limits of a transaction that is one log entry.
 const INLINE_BYTES_MAX: usize = 1 << 20;
@@ -52,7 +54,10 @@ impl BlockList {
     fn end_block(&mut self) {
         let block = std::mem::take(&mut self.open);
         self.full_bytes += block.bytes.len();
-        self.full.extend((block.items > 0).then(|| block.bytes.freeze()));
+        // With huge pages, unused capacity takes memory, too.
+        let is_wasteful = block.bytes.capacity() - block.bytes.len() > UNUSED_BYTES_MAX;
+        let bytes = if is_wasteful { Bytes::copy_from_slice(&block.bytes) } else { block.bytes.freeze() };
+        self.full.extend((block.items > 0).then_some(bytes));
     }
 }
 
@@ -86,6 +91,22 @@ impl PackedTxn {
         self.grows = self.grows || operation.may_grow_the_map();
         self.is_renewal = !self.has_operations() && matches!(operation, Operation::Extend(_));
         self.operations.block_for(operation.content_bytes()).add_operation(operation);
+    }
+
+    /// Like [`Self::then`], but many changes of elements become several operations. A server holds several copies of the
+    /// block that it applies.
+    #[doc(hidden)]
+    pub fn then_in_pieces(&mut self, operation: &Operation) {
+        let ElementsEntry { key, mut value, changes: mut rest } = match operation {
+            Operation::Elements(entry) if entry.changes.bytes().len() > INLINE_BYTES_MAX => entry.clone(),
+            _ => return self.then(operation),
+        };
+        while !rest.bytes().is_empty() {
+            let changes = rest.split_first(BLOCK_BYTES_MAX);
+            // Only the last value is ever visible.
+            let value = if rest.bytes().is_empty() { std::mem::take(&mut value) } else { Bytes::new() };
+            self.then(&Operation::Elements(ElementsEntry { key: key.clone(), value, changes }));
+        }
     }
 
     /// Lets further items start new blocks, so that tests get several with few keys.

@@ -17,6 +17,9 @@ use crate::validate::{check_possible, check_possible_condition, check_possible_o
 /// The first block of operations suggests how many rows a commit changes, up to this limit.
 const RESERVED_ROWS_MAX: usize = 1 << 21;
 
+/// A commit of fewer parts fits in memory beside the rows of an earlier one.
+const WAITING_PARTS_MIN: u32 = 8;
+
 /// The blocks of a commit that are yet to be applied.
 enum Remaining {
     Inline(std::vec::IntoIter<Bytes>),
@@ -84,6 +87,9 @@ impl<E: Engine> StateMachine<E> {
             self.has_committed_stage = true;
             step.overlay.begin_large_entry();
         }
+        if matches!(commit.blocks, Blocks::Staged { parts: WAITING_PARTS_MIN.., .. }) {
+            step.overlay.wait_for_memory()?;
+        }
         let result = match self.admit(step, tag, guard)? {
             Some(result) => result,
             None => self.apply_blocks(step, commit, tag)?,
@@ -139,7 +145,8 @@ impl<E: Engine> StateMachine<E> {
                 }
                 let changes = overlay.entry_changes() - changes_before;
                 if changes > 0 && !std::mem::replace(&mut has_reserved, true) {
-                    overlay.reserve(changes.saturating_mul(remaining.parts()).min(RESERVED_ROWS_MAX));
+                    // Generously: unused room takes little memory, but growing copies all rows.
+                    overlay.reserve(changes.saturating_mul(2 * remaining.parts()).min(RESERVED_ROWS_MAX));
                 }
                 let next = if first.is_some() { first.take() } else { remaining.next(overlay, index)? };
                 if let Some((Block::Operations(operations), _)) = &next {

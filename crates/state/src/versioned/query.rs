@@ -11,11 +11,14 @@ use super::step::Found;
 use super::tail::Tail;
 use super::version::{KeyValue, Position, Value};
 use super::view::{Rows, View};
-use crate::engine::Engine;
+use crate::engine::{Engine, reserve_for_read};
 use crate::error::StateError;
 
 /// The most memory that one query uses to sort, in bytes. The keys may take as much again.
 const SORT_BYTES_MAX: usize = 64 << 20;
+
+/// A sort that grows beyond this size waits until there is memory for the largest one.
+const SMALL_SORT_BYTES_MAX: usize = 512 << 10;
 
 /// With a limit, a sort collects at least this many keys before it drops those that cannot be in the result.
 const SORT_BATCH_MIN: usize = 1024;
@@ -162,6 +165,12 @@ impl<E: Engine> View<E> {
 }
 
 impl<E: Engine> Selection<E> {
+    /// The memory for the keys that it has sorted.
+    #[doc(hidden)]
+    pub fn sorted_bytes(&self) -> usize {
+        self.sorted.iter().flat_map(|keys| &keys[..]).map(|key| size_of_val(key) + key.len()).sum()
+    }
+
     /// Reads the selected keys again.
     ///
     /// # Errors
@@ -219,14 +228,24 @@ impl<E: Engine> Selection<E> {
         let (mut items, mut bytes, mut count, mut admitted) = (Vec::new(), [0, 0], 0, 0);
         let mut view = self.view.clone();
         view.reads_values = self.query.sort_by == SortBy::Value;
-        for found in view
-            .with_values(self.versions()?.inspect(|_| count += 1).filter(|found| self.query.admits(found)))
-        {
+        let (reads_values, mut value_bytes) = (view.reads_values, 0);
+        let versions = self.versions()?.inspect(|_| count += 1).filter(|found| self.query.admits(found));
+        // Before the values are read, since a read reserves only once.
+        let versions = versions.inspect(|found| {
+            value_bytes += found.as_ref().map_or(0, |(_, version)| version.value.len());
+            if reads_values && value_bytes > SMALL_SORT_BYTES_MAX {
+                reserve_for_read(2 * SORT_BYTES_MAX);
+            }
+        });
+        for found in view.with_values(versions) {
             let found = found?;
             admitted += 1;
             let item = (self.query.sort_key(&found), found.key[..].into());
             bytes = add_bytes(bytes, &item);
             items.push(item);
+            if bytes.iter().any(|bytes| *bytes > SMALL_SORT_BYTES_MAX) {
+                reserve_for_read(2 * SORT_BYTES_MAX);
+            }
             if items.len() > limit.saturating_mul(2).max(SORT_BATCH_MIN) || is_too_large(bytes) {
                 keep_first(&mut items);
                 bytes = items.iter().fold([0, 0], add_bytes);

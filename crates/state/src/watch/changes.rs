@@ -153,8 +153,11 @@ pub(super) trait Listener: Send + Sync {
     /// Readers of the map now see the entries up to `index`.
     fn applied_to(&self, index: LogIndex);
 
-    /// Whether it needs the changes of keys, besides messages.
-    fn wants_keys(&self) -> bool;
+    /// Whether it needs the changes of keys, besides messages, and has room for this many bytes of them.
+    fn takes_keys(&self, bytes: usize) -> bool;
+
+    /// The next batch lacks changes of keys.
+    fn skip_keys(&self);
 }
 
 /// The latest changes, up to a size limit.
@@ -229,13 +232,14 @@ impl ChangeLog {
     pub(crate) fn has_use_for(&self, bytes: usize) -> bool {
         let kept = self.lock();
         bytes <= kept.bytes_max
-            || kept.listeners.iter().filter_map(Weak::upgrade).any(|listener| listener.wants_keys())
+            || kept.listeners.iter().filter_map(Weak::upgrade).any(|listener| listener.takes_keys(bytes))
     }
 
     /// Records that the changes of an entry are incomplete. Earlier watchers then receive all records again.
     pub(crate) fn skip(&self, index: LogIndex) {
         let mut kept = self.lock();
         kept.complete_after = kept.complete_after.max(index);
+        kept.listeners.iter().filter_map(Weak::upgrade).for_each(|listener| listener.skip_keys());
     }
 
     /// Adds the changes of a batch that the engine is about to commit.

@@ -112,13 +112,18 @@ impl Listener for Feed {
     fn applied_to(&self, index: LogIndex) {
         let mut queue = self.queue();
         queue.applied = index;
-        if !queue.batches.is_empty() {
+        if queue.has_gap || !queue.batches.is_empty() {
             (self.wake)();
         }
     }
 
-    fn wants_keys(&self) -> bool {
-        self.queue().with_keys
+    fn takes_keys(&self, bytes: usize) -> bool {
+        self.queue().with_keys && bytes <= self.bytes_max
+    }
+
+    fn skip_keys(&self) {
+        let mut queue = self.queue();
+        queue.has_gap |= queue.with_keys;
     }
 }
 

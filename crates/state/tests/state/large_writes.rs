@@ -210,12 +210,18 @@ fn a_write_beyond_the_change_log_resets_watchers_but_reaches_feeds() {
     let message = Operation::Publish(PublishEntry { key: bytes("news"), value: bytes("done") });
     let puts = (0..100).map(|nth| Operation::Put(entry(&nth.to_string(), "1")));
     let (parts, commit) = split(pack(&[], &Vec::from_iter(puts.chain([message]))), 1, 1000);
-    for (kept_bytes, with_keys) in [(1000, false), (1000, true), (100_000, false)] {
+    // Messages always reach a feed. The changes of keys must fit its limit, or it learns of the gap.
+    for (kept_bytes, with_keys, feed_bytes, expected) in [
+        (1000, false, 0, Some(1)),
+        (1000, true, 100_000, Some(101)),
+        (1000, true, 0, None),
+        (100_000, false, 0, Some(1)),
+    ] {
         let mut server = server_on(MemoryEngine::new());
         server.machine.keep_changes(kept_bytes);
         let (reader, mut watcher) = (server.machine.reader(), Watcher::new(Watch::default()).unwrap());
         while watcher.next(&reader, u64::MAX).unwrap().is_some() {}
-        let feed = Feed::start(&reader.changed_keys(), 0, Box::new(|| ()));
+        let feed = Feed::start(&reader.changed_keys(), feed_bytes, Box::new(|| ()));
         feed.set_with_keys(with_keys);
         stage(&mut server, &parts);
         server.run(&timeless(commit.clone())).unwrap();
@@ -223,8 +229,11 @@ fn a_write_beyond_the_change_log_resets_watchers_but_reaches_feeds() {
         let pages = Vec::from_iter(std::iter::from_fn(|| watcher.next(&reader, u64::MAX).unwrap()));
         let changes = pages.iter().flat_map(|page| &page.changes).count();
         assert_eq!((pages[0].reset, changes), (kept_bytes == 1000, 100));
-        let Some(Fed::Changes(fed)) = feed.take() else { panic!("the message is lost") };
-        assert_eq!(fed.len(), if with_keys { 101 } else { 1 });
+        let fed = match feed.take().unwrap() {
+            Fed::Changes(fed) => Some(fed.len()),
+            Fed::Gap => None,
+        };
+        assert_eq!(fed, expected);
     }
 }
 

@@ -14,6 +14,7 @@ use super::name::Name;
 use super::record::{self, HEADER_BYTES, record_bytes};
 use crate::address::Address;
 use crate::engine::error::{Cause, EngineError, FileError};
+use crate::engine::read_memory::reserve_for_read;
 use crate::format::layout::ROW_HEADER_BYTES_MAX;
 
 /// Files in the order of their addresses. They stay on disk as long as this exists.
@@ -67,6 +68,7 @@ impl FileSet {
 
     /// Reads a value.
     pub(in crate::engine) fn read(&self, address: Address) -> Result<Bytes, EngineError> {
+        reserve_for_read(address.bytes as usize);
         if !misses::may_wait() {
             // An error occurs again in the read that waits.
             let cached = self.read_file(address, false).ok().flatten().map(record::into_value);
@@ -92,6 +94,7 @@ impl FileSet {
         if let [address] = addresses {
             return Ok(vec![self.read(*address)?]);
         }
+        reserve_for_read(addresses.iter().map(|address| address.bytes as usize).sum());
         // An error occurs again in the read that waits.
         let cached: Vec<_> =
             addresses.iter().map(|address| self.read_file(*address, false).ok().flatten()).collect();
