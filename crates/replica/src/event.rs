@@ -61,6 +61,9 @@ pub enum Event {
         outcomes: Vec<Outcome>,
         view: StateView,
     },
+    /// Some entries of [`Effect::Apply`] have succeeded, with results that take too much memory to wait for the others.
+    /// [`Event::Applied`] will not have these.
+    Answered(Vec<Outcome>),
     /// The entries of [`Effect::Apply`] need a value that is damaged, and that no other server has any more. The state
     /// machine applies nothing further.
     ApplyingFailed {

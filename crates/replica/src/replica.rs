@@ -184,6 +184,7 @@ impl Replica {
                 self.fitness.compare(self.raft.durable(), now.monotonic_ms);
             }
             Event::Applied { outcomes, view } => self.applied(now, outcomes, view),
+            Event::Answered(outcomes) => self.answered(outcomes),
             Event::ApplyingFailed { reason } => self.applying_failed(now, reason),
             Event::Satisfied(satisfied) => self.waits.set_satisfied(satisfied),
             Event::ClientGone(ctx) => self.cancel(ctx),
@@ -490,6 +491,15 @@ impl Replica {
     }
 
     // State machine and log.
+
+    fn answered(&mut self, outcomes: Vec<Outcome>) {
+        for Outcome { index, result } in outcomes {
+            if let (Ok(nth), Ok(answer)) = (self.applying.binary_search_by_key(&index, |it| it.0), result) {
+                let (_, ctx) = self.applying.remove(nth);
+                self.respond(ctx, Ok(answer));
+            }
+        }
+    }
 
     fn applied(&mut self, now: Now, outcomes: Vec<Outcome>, mut view: StateView) {
         let proposals = std::mem::take(&mut self.applying);

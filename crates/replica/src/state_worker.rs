@@ -1,14 +1,18 @@
 //! Carries out the effects of a replica that concern its state machine, and reports the results as events.
 
 use raftmap_raft::{Entry, LogIndex, NodeId, Payload};
+use raftmap_state::limits::answer_bytes;
 use raftmap_state::live::Command;
 use raftmap_state::{
-    Awaited, ContentDigest, Engine, Member, MemberAddress, Records, StateError, StateMachine,
+    Awaited, ContentDigest, Engine, Member, MemberAddress, Outcome, Records, StateError, StateMachine,
 };
 
 use crate::digests::StateDigest;
 use crate::event::Event;
 use crate::view::StateView;
+
+/// A result of this size does not wait for the later commits of its batch.
+const LARGE_ANSWER_BYTES: u64 = 1 << 10;
 
 /// The state machine as its thread runs it.
 pub struct StateWorker<E: Engine> {
@@ -104,9 +108,43 @@ impl<E: Engine> StateWorker<E> {
     /// # Errors
     /// After any error, the server must exit.
     pub fn apply(&mut self, entries: &[Entry]) -> Result<Event, StateError> {
+        self.apply_with(entries, |_| {})
+    }
+
+    /// Like [`Self::apply`], but may `report` [`Event::Answered`] meanwhile. Each of thousands of small entries can return
+    /// megabytes.
+    ///
+    /// # Errors
+    /// After any error, the server must exit.
+    pub fn apply_and_answer(
+        &mut self,
+        entries: &[Entry],
+        report: impl Fn(Event),
+    ) -> Result<Event, StateError> {
+        let is_large =
+            |it: &mut Outcome| it.result.as_ref().is_ok_and(|it| answer_bytes(it) >= LARGE_ANSWER_BYTES);
+        self.apply_with(entries, |outcomes| {
+            report(Event::Answered(outcomes.extract_if(.., is_large).collect()))
+        })
+    }
+
+    /// Calls `between` with the outcomes of each commit of the engine that another one follows.
+    fn apply_with(
+        &mut self,
+        entries: &[Entry],
+        between: impl Fn(&mut Vec<Outcome>),
+    ) -> Result<Event, StateError> {
         let mut outcomes = Vec::with_capacity(entries.len());
         for part in entries.split_inclusive(is_scan) {
-            outcomes.extend(self.machine.apply(part)?);
+            let mut rest = part;
+            while !rest.is_empty() {
+                let mut first = self.machine.apply_first(rest)?;
+                rest = &rest[first.len()..];
+                if !rest.is_empty() {
+                    between(&mut first);
+                }
+                outcomes.append(&mut first);
+            }
             if part.last().is_some_and(is_scan) {
                 self.scan = Some(self.machine.reader().content_digest()?);
             }

@@ -20,6 +20,7 @@ use super::clocks::{Clocks, ClusterClock};
 use super::failstop::{Failstop, NodeError, NodeStop};
 use super::formation::FormationKeeper;
 use super::inbox::{Inbound, InboxReceiver, Reply, Response};
+use super::large_answers::LargeAnswers;
 use super::meters::Meters;
 use super::notices::log_notice;
 use super::snapshots::SnapshotFetcher;
@@ -86,6 +87,7 @@ pub(crate) struct Driver {
     inbox: InboxReceiver,
     handles: DriverHandles,
     replies: HashMap<Ctx, Reply, RandomState>,
+    large_answers: LargeAnswers,
     began: Instant,
     clocks: Clocks,
     ticks: Ticks,
@@ -109,6 +111,7 @@ impl Driver {
             inbox,
             handles,
             replies,
+            large_answers: LargeAnswers::default(),
             began,
             clocks,
             ticks,
@@ -306,7 +309,10 @@ impl Driver {
                     self.handles.addresses.update(index, &member_addresses, &removed);
                     self.handles.peers.locate(self.handles.addresses.peer_addresses());
                 }
-                Effect::Answer { ctx, result } => self.respond(ctx, result.map(Some)),
+                Effect::Answer { ctx, result } => {
+                    let result = result.and_then(|answer| self.large_answers.admit(answer));
+                    self.respond(ctx, result.map(Some));
+                }
                 Effect::Read { ctx } => self.respond(ctx, Ok(None)),
                 Effect::Serve(serves) => self.handles.state.serve(serves),
                 Effect::Notice(notice) => {

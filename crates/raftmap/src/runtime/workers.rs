@@ -401,7 +401,7 @@ pub(crate) struct StateKeeper {
 impl StateKeeper {
     fn apply(&mut self, entries: &[Entry]) -> Result<(), NodeError> {
         let began = Instant::now();
-        let applied = match self.worker.apply(entries) {
+        let applied = match self.worker.apply_and_answer(entries, |event| self.inbox.event(event)) {
             Err(error) if error.is_bad_value() => {
                 let reason = self.halt(&error);
                 self.inbox.event(Event::ApplyingFailed { reason });
