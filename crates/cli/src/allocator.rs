@@ -9,12 +9,15 @@ use std::process::Command;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// Below this limit, memory matters more than speed.
-const AMPLE_BYTES: usize = 768 << 20;
-
 /// By default, the allocator uses huge pages, and keeps freed memory for a second. That is faster, but under load it holds
 /// about as much again as the server uses, and more the longer the load lasts.
-const FRUGAL: [(&str, &str); 2] = [("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE_DELAY", "0")];
+fn frugal_settings(limit_bytes: usize) -> &'static [(&'static str, &'static str)] {
+    match limit_bytes >> 20 {
+        ..768 => &[("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE_DELAY", "0")],
+        768..2048 => &[("MIMALLOC_PURGE_DELAY", "20")],
+        _ => &[],
+    }
+}
 
 /// If this is a server with little memory, replaces the process by one with the frugal settings that the user has not
 /// set otherwise. The allocator reads them before `main`, and changing them later would need unsafe code.
@@ -22,8 +25,9 @@ const FRUGAL: [(&str, &str); 2] = [("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE
 /// Call it before anything is read from a pipe.
 pub(crate) fn adapt_to_memory() {
     let is_server = env::args_os().take(2).any(|word| Path::new(&word).ends_with("etcd") || word == "serve");
-    let missing: Vec<_> = FRUGAL.into_iter().filter(|(name, _)| env::var_os(name).is_none()).collect();
-    if !is_server || missing.is_empty() || raftmap::memory::limit_bytes() >= AMPLE_BYTES {
+    let settings = if is_server { frugal_settings(raftmap::memory::limit_bytes()) } else { &[] };
+    let missing: Vec<_> = settings.iter().copied().filter(|(name, _)| env::var_os(name).is_none()).collect();
+    if missing.is_empty() {
         return;
     }
     let mut arguments = env::args_os();

@@ -37,6 +37,9 @@ pub(crate) async fn range_stream(call: &Arc<Call>, request: RangeRequest) -> Res
     let (first, rest) =
         Reader { call: Arc::clone(call), view, range, at, unread: None, sent: 0 }.next().await?;
     let Some(reader) = rest else { return Ok(call.format.reply(&first)) };
+    // The first message is in memory during the wait.
+    let memory = call.http.memory();
+    memory.hold(first.range_response.kvs.iter().map(|row| row.key.len() + row.value.len()).sum())?;
     // The permit ends with the reader, because a small last message can wait for its client without a time limit.
     let rest = stream::try_unfold(Some((reader, call.long_response().await?)), |state| async {
         let Some((reader, permit)) = state else { return Ok(None) };

@@ -80,12 +80,9 @@ impl Reply {
         Self { bytes: bytes.len(), first: bytes, rest: None }
     }
 
-    /// A response whose pieces are produced while they are sent.
-    pub(super) fn in_pieces(
-        pieces: impl Stream<Item = Result<Bytes, Error>> + Send + 'static,
-        held_bytes: usize,
-    ) -> Self {
-        Self { first: Bytes::new(), rest: Some(pieces.boxed()), bytes: held_bytes }
+    /// A response whose pieces are produced while they are sent. Their producer counts their memory.
+    pub(super) fn in_pieces(pieces: impl Stream<Item = Result<Bytes, Error>> + Send + 'static) -> Self {
+        Self { first: Bytes::new(), rest: Some(pieces.boxed()), bytes: 0 }
     }
 
     pub(crate) fn bytes(&self) -> usize {

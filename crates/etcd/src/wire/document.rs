@@ -4,12 +4,15 @@
 //! so long ranges are read twice from the same snapshot: once for their length, without most values, and once while
 //! they are sent.
 
+use std::time::Instant;
+
 use std::io::Write;
 
 use buffa::encoding::encode_varint;
 use bytes::Bytes;
-use futures::stream;
+use futures::{FutureExt, stream};
 use raftmap::api::{Code, Failure};
+use raftmap::front::HeldMemory;
 use raftmap::node::VersionedView;
 use raftmap::state::DiskEngine;
 use raftmap::state::versioned::Selection;
@@ -26,6 +29,9 @@ const INITIAL_BYTES: usize = 256;
 
 /// Rows of a long range up to this size are not counted: the limit of long responses bounds their memory.
 const UNCOUNTED_BYTES_MAX: usize = 2 << 20;
+
+/// The most that is counted for the keys of sorted ranges, with ample memory. The largest sort must still fit.
+const SORTED_BYTES_MAX: usize = 96 << 20;
 
 /// The longest message that gRPC clients accept.
 const MESSAGE_BYTES_MAX: u32 = i32::MAX.cast_unsigned();
@@ -155,6 +161,7 @@ impl Document {
                 view: view.clone(),
                 selection,
                 skipped: held_rows,
+                skipped_bytes: held_bytes,
                 bytes: rest_bytes,
                 largest_bytes,
             };
@@ -182,12 +189,29 @@ impl Document {
         }
     }
 
-    /// A task produces the pieces, so that it can release the snapshot if the client stops reading.
-    async fn into_long_reply(self, call: &Call) -> Result<Reply, Error> {
-        let permit = call.long_response().await?;
+    /// Waits until a long response may be sent, and holds no rows meanwhile. Returns what it must keep while it reads, and
+    /// until it is sent.
+    async fn admit(&mut self, call: &Call) -> Result<(impl Send + use<>, HeldMemory), Error> {
+        let sorted = self.long.iter().map(|(_, rows)| rows.selection.sorted_bytes()).sum::<usize>();
+        let (of_sorted, memory) = (call.http.memory(), call.http.memory());
+        of_sorted.hold(sorted.min(raftmap::memory::scaled(SORTED_BYTES_MAX)))?;
         let largest = self.long.iter().map(|(_, rows)| rows.largest_bytes).max();
-        let held_bytes =
-            self.held_bytes() + largest.filter(|bytes| *bytes > UNCOUNTED_BYTES_MAX).unwrap_or(0);
+        let largest = largest.filter(|bytes| *bytes > UNCOUNTED_BYTES_MAX).unwrap_or(0);
+        if let Some(Ok(permit)) = call.long_response().now_or_never()
+            && memory.hold(self.held_bytes() + largest).is_ok()
+        {
+            return Ok(((permit, of_sorted), memory));
+        }
+        self.long.iter_mut().for_each(|(before, rows)| rows.take_back(before));
+        let permit = call.long_response().await?;
+        let time = call.node_call().deadline.saturating_duration_since(Instant::now());
+        memory.hold_within(self.held_bytes() + largest, time).await?;
+        Ok(((permit, of_sorted), memory))
+    }
+
+    /// A task produces the pieces, so that it can release the snapshot if the client stops reading.
+    async fn into_long_reply(mut self, call: &Call) -> Result<Reply, Error> {
+        let (permit, memory) = self.admit(call).await?;
         let stall_timeout = call.shared.stall_timeout;
         let (sender, pieces) = mpsc::channel(1);
         let producer = tokio::spawn(async move {
@@ -214,12 +238,12 @@ impl Document {
             }
             send(self.tail.into()).await
         });
-        let pieces = stream::try_unfold((pieces, producer), |(mut pieces, producer)| async {
+        let pieces = stream::try_unfold((pieces, producer, memory), |(mut pieces, producer, memory)| async {
             match pieces.recv().await {
-                Some(piece) => Ok(Some((piece, (pieces, producer)))),
+                Some(piece) => Ok(Some((piece, (pieces, producer, memory)))),
                 None => producer.await.unwrap_or(Err(error::STOPPED)).map(|()| None),
             }
         });
-        Ok(Reply::in_pieces(pieces, held_bytes))
+        Ok(Reply::in_pieces(pieces))
     }
 }

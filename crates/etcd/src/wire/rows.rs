@@ -80,7 +80,7 @@ pub(crate) struct FirstPass {
     held_bytes_max: usize,
     /// The length of the other rows.
     pub(super) rest_bytes: u64,
-    /// The length of the largest of them.
+    /// The length of the largest of all rows.
     pub(super) largest_bytes: usize,
     /// Stands in for values that were not read.
     zeros: Bytes,
@@ -94,7 +94,9 @@ impl FirstPass {
         let lacks_value = !self.writer.keys_only && row.value.len() != value_bytes;
         if self.held.len() < self.held_bytes_max {
             assert!(!lacks_value, "an encoded row is longer than its key and value");
+            let before = self.held.len();
             self.writer.put(&mut self.held, row, is_first);
+            self.largest_bytes = self.largest_bytes.max(self.held.len() - before);
             self.held_rows += 1;
             return;
         }
@@ -116,8 +118,9 @@ pub(super) struct LongRows {
     pub(super) writer: RowsWriter,
     pub(super) view: VersionedView,
     pub(super) selection: Selection<DiskEngine>,
-    /// How many rows of the selection precede them.
+    /// How many rows of the selection precede them, and the encoded length of those.
     pub(super) skipped: usize,
+    pub(super) skipped_bytes: usize,
     /// Their encoded length.
     pub(super) bytes: u64,
     /// That of the largest one.
@@ -125,6 +128,13 @@ pub(super) struct LongRows {
 }
 
 impl LongRows {
+    /// Removes the rows that precede them from the end of `before`. They are then read again, too.
+    pub(super) fn take_back(&mut self, before: &mut Vec<u8>) {
+        *before = before[..before.len() - self.skipped_bytes].to_vec();
+        self.bytes += self.skipped_bytes as u64;
+        (self.skipped, self.skipped_bytes) = (0, 0);
+    }
+
     pub(super) fn second_pass(self) -> SecondPass {
         SecondPass { long: self, unread: None }
     }

@@ -95,7 +95,7 @@ impl Reply {
             let error = producer.await.unwrap_or(Err(error::STOPPED)).err()?;
             Some((if format == Format::Json { Ok(json_error(&error)) } else { Err(error) }, None))
         });
-        Self::in_pieces(pieces, 0)
+        Self::in_pieces(pieces)
     }
 }
 

@@ -63,6 +63,11 @@ impl Budget {
         Arc::new(Self { limit, held, queue, released, holders })
     }
 
+    /// A pool in which large reservations can take at least `bytes`.
+    pub(super) fn for_large(bytes: usize) -> Arc<Self> {
+        Self::new(bytes + bytes.saturating_sub(UNDIVIDED_BYTES).div_ceil(7))
+    }
+
     /// The number of bytes that a large reservation can take.
     pub(super) fn free(&self) -> usize {
         self.limit_for(usize::MAX).saturating_sub(self.held.load(Ordering::Relaxed))
@@ -168,14 +173,24 @@ impl Reservation {
                 return Err(Failure::not_applied(Code::Overloaded, reason).over_limit(budget.limit as u64));
             }
         }
-        self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        self.add(bytes);
+        Ok(())
+    }
+
+    /// Counts `bytes` more that are already in use, even if that overdraws the budget.
+    pub(super) fn overdraw(&self, bytes: usize) {
+        self.budget.held.fetch_add(bytes, Ordering::Relaxed);
+        self.add(bytes);
+    }
+
+    fn add(&self, bytes: usize) {
+        let (budget, total) = (&self.budget, self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes);
         if total > budget.limit / LISTED_DIVISOR && !self.is_listed.swap(true, Ordering::Relaxed) {
             budget
                 .holders()
                 .by_address
                 .insert(self.this.as_ptr().addr(), (Instant::now(), self.this.clone()));
         }
-        Ok(())
     }
 
     /// Like [`Self::grow`], but waits until enough memory is free, for at most `timeout_after`. Waiters are served in

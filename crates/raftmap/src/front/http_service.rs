@@ -143,7 +143,10 @@ impl<S> ServiceHandler<S> {
             budget: Budget::new(config.held_bytes_max),
             stream_budget: watch::budget(),
             probe_budget: Budget::new(PROBE_BYTES_MAX),
-            snapshots: Budget::new(config.scans_max),
+            // Each of these responses holds some rows that are not counted.
+            snapshots: Budget::new(
+                config.scans_max.min(crate::memory::limit_bytes() / LONG_RESPONSE_BYTES + 1),
+            ),
         };
         Self { service, port: Arc::new(port) }
     }
@@ -339,10 +342,25 @@ impl HttpCall {
     }
 }
 
+/// A port sends one long response at a time for each so many bytes of the server's memory.
+const LONG_RESPONSE_BYTES: usize = 32 << 20;
+
 /// A share of a port's memory. It is released on drop.
-pub struct HeldMemory(Arc<Reservation>);
+pub struct HeldMemory(pub(super) Arc<Reservation>);
 
 impl HeldMemory {
+    /// The size of the share.
+    #[doc(hidden)]
+    pub fn bytes(&self) -> usize {
+        self.0.bytes()
+    }
+
+    /// Raises the share to `bytes` that are already in use, even if the port has less left.
+    #[doc(hidden)]
+    pub fn overdraw_to(&self, bytes: usize) {
+        self.0.overdraw(bytes.saturating_sub(self.bytes()));
+    }
+
     /// Changes the share to `bytes` in total.
     ///
     /// # Errors

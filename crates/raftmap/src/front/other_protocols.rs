@@ -18,6 +18,7 @@ use super::access::Caller;
 use super::admission::{ALL_KEYS, Admission};
 use super::budget::{Budget, Reservation};
 use super::config::{ClientPortConfig, Security};
+use super::http_service::HeldMemory;
 use super::meters::{Kind, Meters};
 use crate::api::{Code, Failure};
 use crate::observe::audit::{Audit, Record};
@@ -50,6 +51,7 @@ pub struct ConnectionAcceptor {
     tracer: Tracer,
     audit: Audit,
     budget: Arc<Budget>,
+    work_budget: Arc<Budget>,
 }
 
 /// A client's connection: its identity, rights and memory.
@@ -91,6 +93,7 @@ impl ConnectionAcceptor {
             tracer: config.tracer.clone(),
             audit: config.audit.clone(),
             budget: Budget::new(config.held_bytes_max),
+            work_budget: Budget::new(0),
         }
     }
 
@@ -114,6 +117,27 @@ impl ConnectionAcceptor {
     pub fn with_password(mut self, has_password: bool) -> Self {
         self.acceptor.has_password = has_password;
         self
+    }
+
+    /// Adds a second pool of memory, for what requests build while they run.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_work_bytes(self, bytes: usize) -> Self {
+        Self { work_budget: Budget::for_large(bytes), ..self }
+    }
+
+    /// An empty share of that pool. One of a connection gives way if its client is stalled.
+    #[doc(hidden)]
+    pub fn work_memory(&self, connection: Option<&AcceptedConnection>) -> HeldMemory {
+        HeldMemory(
+            self.work_budget.share(&connection.map(|it| Arc::clone(&it.share.stall)).unwrap_or_default()),
+        )
+    }
+
+    /// An empty share of the memory for requests, for those that arrive through other servers.
+    #[doc(hidden)]
+    pub fn request_memory(&self) -> HeldMemory {
+        HeldMemory(self.budget.share(&Arc::default()))
     }
 
     /// Logs an event of a connection, unless its address has caused the same one recently.

@@ -12,6 +12,7 @@ mod etcd_urls;
 mod interests;
 mod large_keys;
 mod large_writes;
+mod member_memory;
 mod messages;
 mod named_commits;
 mod opened;

@@ -62,11 +62,12 @@ impl Node {
     ) -> Result<T, Failure> {
         let (reply, rows) = oneshot::channel();
         let _queued = self.shared.reads.read_on_other_thread(move || {
-            let _caller_gone = reply.send(read());
+            let _caller_gone = reply.send(crate::memory::for_reads().run(read));
         });
         let stopped = |_| self.stopped_failure(FailureOutcome::NotApplied);
         // Boxed, so that the future of a read that needs no timer is small.
         Box::pin(by_deadline(deadline, FailureOutcome::NotApplied, async { rows.await.map_err(stopped) }))
             .await
+            .map(|(rows, _reserved)| rows)
     }
 }

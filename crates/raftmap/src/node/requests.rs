@@ -356,9 +356,10 @@ impl Node {
         let permit = Arc::clone(&self.shared.blocking_permits).acquire_owned().await;
         let read = move || {
             let _permit = permit;
-            read()
+            memory::for_reads().run(read)
         };
-        tokio::task::spawn_blocking(read).await.map_err(|_| self.stopped_failure(FailureOutcome::NotApplied))
+        let read = tokio::task::spawn_blocking(read).await;
+        read.map(|(result, _reserved)| result).map_err(|_| self.stopped_failure(FailureOutcome::NotApplied))
     }
 
     /// Stops the node, because its engine cannot be read. A damaged value fails only the request that needs it, and

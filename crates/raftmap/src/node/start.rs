@@ -47,6 +47,7 @@ impl Node {
     pub async fn start_with(config: NodeConfig, options: NodeOptions) -> Result<Self, StartFailure> {
         let warnings = config.check().map_err(|error| StartFailure::Setting(error.to_string()))?;
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        crate::memory::log_limit();
         let opened = open(config.clone(), options.clone()).await?;
         let (inbox, events) = Inbox::new(config.requests_max);
         let (ready, is_ready) = watch::channel(false);
@@ -59,6 +60,7 @@ impl Node {
         task::spawn(Arc::clone(&shared.watches).run(shared.state.clone()));
         let shared = Arc::new(shared);
         task::spawn(super::versioned::run_upkeep(Arc::downgrade(&shared)));
+        task::spawn(super::member_memory::publish(Arc::downgrade(&shared)));
         task::spawn(super::repairs::run(Arc::downgrade(&shared)));
         if let Some(own) = own {
             task::spawn(super::addresses::publish(Arc::downgrade(&shared), own));

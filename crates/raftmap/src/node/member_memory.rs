@@ -1,0 +1,67 @@
+//! Tells the cluster if this server has little memory. Every member must apply a write, even one that is offline when
+//! the write is admitted, so the limit is a replicated record.
+
+use std::sync::Weak;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use raftmap_raft::NodeId;
+use raftmap_state::{LEVEL_OF_RECORDS, Records, RecordsChange};
+
+use super::large_writes::call;
+use super::{Node, Shared};
+use crate::api::ReadAndWrite;
+use crate::memory;
+
+const FIELD: &str = "memory";
+/// A server with this much memory has no record: it can apply what the default limits allow.
+const UNRECORDED_BYTES_MIN: usize = 4 << 30;
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+
+impl Node {
+    /// The lowest memory limit of all members, and the server that has it.
+    #[doc(hidden)]
+    pub fn least_memory(&self) -> (usize, NodeId) {
+        let (records, own) = (self.records(), self.identity().node());
+        let others = records.of_members(FIELD).filter(|(id, _)| *id != own);
+        let limits = others.filter_map(|(id, bytes)| Some((str::from_utf8(bytes).ok()?.parse().ok()?, id)));
+        limits.fold((memory::limit_bytes(), own), Ord::min)
+    }
+
+    /// The memory that the rows of applied large writes still take.
+    #[doc(hidden)]
+    pub fn large_batch_bytes(&self) -> usize {
+        self.shared.state.get().engine.large_batch_bytes()
+    }
+
+    async fn correct_memory_record(&self) {
+        let (own, bytes) = (self.identity().node(), memory::limit_bytes());
+        let (key, value) =
+            (Records::member_key(own, FIELD), (bytes < UNRECORDED_BYTES_MIN).then(|| bytes.to_string()));
+        if self.records().get(&key).map(|known| &known[..]) == value.as_ref().map(String::as_bytes)
+            || self.feature_level() < LEVEL_OF_RECORDS
+            || !*self.shared.ready.borrow()
+        {
+            return;
+        }
+        let mut change = RecordsChange::default();
+        change.if_unchanged(&self.records(), key.clone());
+        match value {
+            Some(value) => change.set(key, value),
+            None => change.delete(key),
+        }
+        match self.change_records(change, None, call(WRITE_TIMEOUT)).await {
+            Ok(()) => tracing::info!("the cluster has recorded the memory limit of this server"),
+            Err(failure) => tracing::debug!(reason = failure.reason, "cannot record the memory limit yet"),
+        }
+    }
+}
+
+/// Runs as long as the node: replaying the log can bring back the record of an earlier start.
+pub(super) async fn publish(shared: Weak<Shared>) {
+    while let Some(shared) = shared.upgrade().filter(|shared| !shared.shut_down.load(Ordering::Relaxed)) {
+        Node::of(shared).correct_memory_record().await;
+        tokio::time::sleep(CHECK_INTERVAL).await;
+    }
+}
