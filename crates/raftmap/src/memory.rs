@@ -32,7 +32,7 @@ pub(crate) fn log_limit() {
 }
 
 /// The memory for reads on threads that may block.
-pub fn for_reads() -> &'static Arc<ReadMemory> {
+pub(crate) fn for_reads() -> &'static Arc<ReadMemory> {
     static READS: LazyLock<Arc<ReadMemory>> = LazyLock::new(|| ReadMemory::new(limit_bytes() / 8));
     &READS
 }

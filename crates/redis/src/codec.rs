@@ -43,7 +43,14 @@ pub(crate) fn take_each<T>(
     rest: &mut Bytes,
     mut take: impl FnMut(&mut Bytes) -> Option<T>,
 ) -> Option<Vec<T>> {
-    (0..take_len(rest)?).map(|_| take(rest)).collect()
+    /// The number may be wrong.
+    const RESERVED_MAX: usize = 128;
+    let count = take_len(rest)?;
+    let mut all = Vec::with_capacity(count.min(RESERVED_MAX));
+    for _ in 0..count {
+        all.push(take(rest)?);
+    }
+    Some(all)
 }
 
 pub(crate) fn take_all(rest: &mut Bytes) -> Option<Vec<Bytes>> {

@@ -37,9 +37,11 @@ use self::habit::Habit;
 use self::queued::{Queued, Watched};
 use self::subscribed::Subscribed;
 use crate::clients::Listed;
+use crate::limits::MEMORY_TIMEOUT;
 use crate::map::Map;
+use crate::memory::Claim;
 use crate::pubsub::Queue;
-use crate::refusal::Refusal;
+use crate::refusal::OUT_OF_MEMORY;
 use crate::relay::Answers;
 use crate::reply::{Reply, Version};
 use crate::request::{Request, RequestError, Requests};
@@ -48,9 +50,6 @@ use crate::shared::Shared;
 
 /// The maximum number of received requests to handle as one batch.
 const BATCH_REQUESTS_MAX: usize = 1024;
-const OUT_OF_MEMORY: &str = "OOM this server's memory for requests is full";
-/// How long a client waits for that memory. Stalled clients give way sooner, but large writes may be ahead of it.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The minimum free space in the receive buffer.
 const READ_BYTES: usize = 16 << 10;
 
@@ -58,6 +57,7 @@ const READ_BYTES: usize = 16 << 10;
 pub(crate) struct Connection<'a> {
     shared: &'a Arc<Shared>,
     accepted: AcceptedConnection,
+    claim: Arc<Claim>,
     address: SocketAddr,
     id: u64,
     version: Version,
@@ -130,6 +130,7 @@ impl<'a> Connection<'a> {
         let id = shared.clients.id_of(shared.server.connected());
         Self {
             shared,
+            claim: shared.claim(Some(&accepted)),
             accepted,
             address,
             id,
@@ -198,7 +199,7 @@ impl<'a> Connection<'a> {
                     if self.give_up_request() {
                         continue;
                     }
-                    Reply::Error(OUT_OF_MEMORY.into()).put(&mut self.out, self.version);
+                    Reply::Error(OUT_OF_MEMORY.0).put(&mut self.out, self.version);
                     self.send(io).await?;
                     break;
                 }
@@ -273,22 +274,25 @@ impl<'a> Connection<'a> {
     fn bytes_to_hold(&self) -> usize {
         let (bytes, write_bytes) = (self.bytes(), self.shared.limits.write_bytes_max);
         let is_large = bytes - self.topics.bytes() > write_bytes / 3;
-        if is_large { bytes.max(write_bytes + write_bytes / 8) } else { bytes }
+        if is_large {
+            bytes.max(self.shared.limits.request_bytes_max().min(write_bytes + write_bytes / 8))
+        } else {
+            bytes
+        }
     }
 
     /// Frees an open transaction or a long request, which then fails with `OOM`. Returns whether there was one.
     fn give_up_request(&mut self) -> bool {
-        let refusal = Refusal::new(OUT_OF_MEMORY);
         let Some(queued) = self.queued.as_mut().filter(|queued| queued.bytes > 0) else {
-            return self.requests.skip(READ_BYTES, refusal);
+            return self.requests.skip(READ_BYTES, OUT_OF_MEMORY);
         };
-        queued.fail(refusal);
+        queued.fail(OUT_OF_MEMORY);
         true
     }
 
     /// Tells the client why its connection is closed, unless that would wait.
     async fn give_way_within_command(&mut self, io: &mut Io) -> io::Error {
-        Reply::Error(OUT_OF_MEMORY.into()).put(&mut self.out, self.version);
+        Reply::Error(OUT_OF_MEMORY.0).put(&mut self.out, self.version);
         let _unsent =
             timeout(Duration::ZERO, async { io.write_all(&self.out).await.and(io.flush().await) }).await;
         self.gave_way()

@@ -16,6 +16,7 @@
 //! | `request`, `reply` | the protocol, versions 2 and 3 |
 //! | `connection` | one client: its requests in order, transactions and subscriptions |
 //! | `limits` | how large values and writes may be |
+//! | `memory` | the pool for what commands build while they run |
 //! | `password`, `plaintext` | the password and the limits on guessing it; the error for clients without TLS |
 //! | `shared` | the state that all connections share |
 //! | `unit` | units, and the operations of direct commands |
@@ -57,6 +58,7 @@ mod info;
 mod key_count;
 mod limits;
 mod map;
+mod memory;
 mod number;
 mod password;
 mod plaintext;
@@ -233,6 +235,7 @@ impl RedisPort {
         let drain_timeout = acceptor.drain_timeout();
         let stop = CancellationToken::new();
         let limits = options.limits()?;
+        limits.warn_beyond_memory();
         let databases = Databases::new(node, limits, acceptor.request_timeout());
         let shared = Arc::new(Shared {
             purpose,
@@ -251,6 +254,7 @@ impl RedisPort {
             broker: Broker::new((purpose == Purpose::Data).then_some(node), limits.write_bytes_max),
             server: Server::new(address, options.cluster_enabled),
             acceptor: acceptor
+                .with_work_bytes(memory::work_bytes())
                 .reject_with(TOO_MANY_CLIENTS)
                 .refuse_plaintext_with(|socket| Box::pin(plaintext::refuse(socket)))
                 .with_password(options.password.is_some()),

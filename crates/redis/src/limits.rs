@@ -1,5 +1,8 @@
 //! How large values and writes may be.
 
+use std::time::Duration;
+
+use crate::memory::{meter, work_bytes};
 use crate::refusal::{Refusal, UNEXPECTED};
 
 /// The highest `value_bytes_max`. With its room and its encoding, a value must stay below the ceiling of the map.
@@ -12,11 +15,18 @@ const WRITE_KEYS_CEILING: usize = 4_000_000;
 /// the limit by this much, and what a script makes of it by as much again.
 const ROOM_BYTES: usize = 64 << 10;
 
-/// With less memory, the largest write is smaller by default. A server holds about 600 MiB for a million keys.
+/// With less memory, the largest write is smaller by default.
 const FULL_WRITE_MEMORY_BYTES: usize = 768 << 20;
+
+/// How long a request waits for the memory of its arguments. Stalled clients give way sooner, but large writes may be
+/// ahead of it.
+pub(crate) const MEMORY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The memory for an argument, besides its bytes.
 pub(crate) const WORD_BYTES: usize = 32;
+
+/// The memory for a changed key, besides its bytes: in a draft, or as a row with an expiry time while it is applied.
+pub(crate) const CHANGED_KEY_BYTES: usize = 240;
 
 /// A draft also holds keys, index rows and values that are rewritten. All this may take so many times the limit for
 /// changes.
@@ -72,6 +82,21 @@ impl Limits {
             .map_err(|reason| format!("{reason}: a write must have room for redis-value-bytes-max"))
     }
 
+    /// Earlier releases accepted such settings, so they do not keep a server from starting.
+    pub(crate) fn warn_beyond_memory(&self) {
+        for (setting, is_beyond) in [
+            ("redis-write-bytes-max", self.write_bytes_max > self.request_bytes_max()),
+            ("redis-write-keys-max", self.write_keys_max * CHANGED_KEY_BYTES > work_bytes()),
+        ] {
+            if is_beyond {
+                tracing::warn!(
+                    setting,
+                    "the largest writes that this setting allows are refused: give the server more memory"
+                );
+            }
+        }
+    }
+
     /// Checks the size of a value that a client has sent.
     pub(crate) fn check_argument(&self, bytes: usize) -> Result<(), Refusal> {
         self.check_value(bytes + ROOM_BYTES)
@@ -109,8 +134,7 @@ impl Limits {
         Err(unit_too_large(&format!("use up to {} keys (--redis-write-keys-max)", self.write_keys_max)))
     }
 
-    /// Checks the memory for the changes of a unit. One that only removes data is stopped much later: just in time to
-    /// keep the server alive.
+    /// Checks the memory for the changes of a unit. One that only removes data is stopped much later.
     pub(crate) fn check_held(&self, bytes: usize, only_removes: bool) -> Result<(), Refusal> {
         let factor = if only_removes { HELD_FACTOR * HELD_FACTOR } else { HELD_FACTOR };
         let base = self.memory_base();
@@ -139,17 +163,25 @@ impl Limits {
     }
 
     pub(crate) fn request_too_large(&self) -> Refusal {
-        unit_too_large(&format!(
-            "have up to {} bytes of arguments (--redis-write-bytes-max, --redis-write-keys-max)",
-            self.request_bytes_max()
-        ))
+        let bytes = self.request_bytes_max();
+        let remedy = match bytes < request_bytes_ceiling() {
+            true => "--redis-write-bytes-max, --redis-write-keys-max",
+            false => "work in smaller batches, or give the server more memory",
+        };
+        unit_too_large(&format!("have up to {bytes} bytes of arguments ({remedy})"))
     }
 
     /// The memory for the arguments of a request, or of all commands of a transaction. Besides the changes, they have
     /// keys, options and what is to be removed.
     pub(crate) fn request_bytes_max(&self) -> usize {
-        2 * (self.write_bytes_max + 2 * ROOM_BYTES) + 4 * WORD_BYTES * self.write_keys_max
+        let bytes = 2 * (self.write_bytes_max + 2 * ROOM_BYTES) + 4 * WORD_BYTES * self.write_keys_max;
+        bytes.min(request_bytes_ceiling())
     }
+}
+
+/// Requests are in memory beside the [working memory](crate::memory) and the caches.
+fn request_bytes_ceiling() -> usize {
+    raftmap::memory::limit_bytes() / 6
 }
 
 /// The maximum size of a reply, which is in memory as a whole.
@@ -157,6 +189,11 @@ impl Limits {
 pub(crate) struct ReplyLimit(usize);
 
 impl ReplyLimit {
+    /// Like [`Self::check`], for each element while a command collects them. It also claims their memory.
+    pub(crate) fn admit(self, bytes: usize) -> Result<(), Refusal> {
+        self.check(bytes).and_then(|()| meter::collect(bytes))
+    }
+
     pub(crate) fn check(self, bytes: usize) -> Result<(), Refusal> {
         if bytes <= self.0 { Ok(()) } else { Err(self.refusal()) }
     }

@@ -63,3 +63,5 @@ pub(crate) const NO_SHARDS: Refusal =
 
 /// The errors above that a valid command never gets from Redis.
 pub(crate) const UNEXPECTED: [Refusal; 5] = [RESERVED, NO_SETS, NO_LONG_MEMBERS, NO_QUEUES, NO_SHARDS];
+
+pub(crate) const OUT_OF_MEMORY: Refusal = Refusal::new("OOM this server's memory for requests is full");

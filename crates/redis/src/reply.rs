@@ -97,6 +97,11 @@ impl Reply {
         put_length(out, b'$', last_bytes);
     }
 
+    /// Starts a string. The caller adds its `bytes`, and a line end.
+    pub(crate) fn put_bulk_head(bytes: usize, out: &mut BytesMut) {
+        put_length(out, b'$', bytes);
+    }
+
     pub(crate) fn put(&self, out: &mut BytesMut, version: Version) {
         self.put_start(out, version);
         match self {

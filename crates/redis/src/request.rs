@@ -19,6 +19,9 @@ const ARGUMENTS_MAX: i64 = i32::MAX as i64;
 const UNAUTHENTICATED_ARGUMENTS_MAX: i64 = 10;
 const UNAUTHENTICATED_REQUEST_BYTES_MAX: usize = 16 << 10;
 
+/// Room for further arguments is made when they arrive.
+const RESERVED_ARGUMENTS_MAX: usize = 128;
+
 /// The first byte of a TLS connection.
 const TLS: u8 = 0x16;
 
@@ -112,6 +115,8 @@ impl Requests {
                         return error("unauthenticated multibulk length");
                     }
                     self.missing = usize::try_from(count).unwrap_or(0);
+                    // A transaction keeps this list, and only its used part is counted.
+                    self.arguments.reserve_exact(self.missing.min(RESERVED_ARGUMENTS_MAX));
                 }
                 Some(&TLS) => {
                     return error("this port does not take TLS: connect with redis://, not rediss://");

@@ -13,6 +13,7 @@ use crate::command::{Outcome, is};
 use crate::glob::{matches, prefix};
 use crate::limits::ReplyLimit;
 use crate::map::{Map, MapError};
+use crate::memory::{Claim, work_bytes};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::reply::Reply;
 use crate::request::integer;
@@ -182,16 +183,27 @@ pub(crate) async fn all_keys(
     filter: &KeyFilter,
     rights: &MapRights,
     limit: ReplyLimit,
+    claim: &Claim,
 ) -> Result<Outcome, MapError> {
-    let (mut keys, mut bytes) = (Vec::new(), 0);
-    let take = |key: Bytes| {
-        // Copied, so that the key does not keep its whole page in memory.
-        let key = Reply::Bulk(Bytes::copy_from_slice(&key));
-        bytes += key.bytes();
-        keys.push(key);
-        limit.check(bytes).map_err(|_| Refusal::new("ERR too many keys match: use SCAN"))
-    };
-    Ok(for_each(client, filter, rights, take).await?.map(|()| Reply::Array(keys)))
+    const TOO_MANY: Refusal = Refusal::new("ERR too many keys match: use SCAN");
+    loop {
+        let (mut keys, mut bytes, mut lacking) = (Vec::new(), 0, None);
+        let take = |key: Bytes| {
+            // Copied, so that the key does not keep its whole page in memory.
+            let key = Reply::Bulk(Bytes::copy_from_slice(&key));
+            bytes += key.bytes();
+            keys.push(key);
+            let needed = bytes + keys.capacity() * size_of::<Reply>();
+            if limit.check(bytes).is_err() || needed > work_bytes() {
+                return Err(TOO_MANY);
+            }
+            lacking = Some(needed.next_power_of_two()).filter(|needed| !claim.raise(*needed));
+            lacking.map_or(Ok(()), |_| Err(TOO_MANY))
+        };
+        let outcome = for_each(client, filter, rights, take).await?.map(|()| Reply::Array(keys));
+        let Some(needed) = lacking else { return Ok(outcome) };
+        claim.wait_for(needed).await.map_err(MapError::Refused)?;
+    }
 }
 
 /// A random key from one page. The next call uses the next page, so that over time all keys can be returned.

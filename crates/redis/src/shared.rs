@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftmap::front::ConnectionAcceptor;
+use raftmap::front::{AcceptedConnection, ConnectionAcceptor};
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
@@ -10,6 +10,7 @@ use crate::cluster::Cluster;
 use crate::databases::Databases;
 use crate::key_count::KeyCount;
 use crate::limits::Limits;
+use crate::memory::Claim;
 use crate::password::RedisPassword;
 use crate::pubsub::Broker;
 use crate::receipts::Receipts;
@@ -54,6 +55,11 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// An empty claim of a connection, or of the server itself.
+    pub(crate) fn claim(&self, connection: Option<&AcceptedConnection>) -> Arc<Claim> {
+        Claim::new(self.acceptor.work_memory(connection), &self.databases.default_map().node)
+    }
+
     pub(crate) fn is_sentinel(&self) -> bool {
         self.purpose != Purpose::Data
     }

@@ -5,6 +5,7 @@ use bytes::{Buf, Bytes};
 use super::large::{Large, digest_of};
 use super::rows::one_step;
 use super::{Collection, Form};
+use crate::memory::meter;
 
 pub(super) const BY_FIELD: u8 = 1;
 pub(super) const BY_TIME: u8 = 2;
@@ -69,7 +70,9 @@ impl Collection {
         if time_ms.is_some() {
             self.convert();
         }
-        if let Form::Large(large) = &mut self.form {
+        if let Form::Large(large) = &mut self.form
+            && !meter::is_short()
+        {
             large.set_expiry(digest_of(field), time_ms);
             self.is_changed = true;
         }

@@ -40,6 +40,7 @@ pub(crate) use self::score::{after_score, decode_score};
 pub(crate) use self::stream::{Consumer, Entry, Group, Pending, Stream, Trim};
 pub(crate) use self::structure::Structure;
 use crate::codec::{LENGTH_BYTES, put_bytes, take_bytes};
+use crate::memory::meter;
 use crate::refusal::{Refusal, WRONG_TYPE};
 use crate::source::Pairs;
 
@@ -177,6 +178,8 @@ impl Collection {
                 new(previous.as_ref()).into_iter().for_each(|value| small.set(kind, name.clone(), value));
                 previous
             }
+            // One command can name millions of elements. Its draft is discarded.
+            Form::Large(_) if meter::is_short() => None,
             Form::Large(large) => {
                 large.change(kind, &name, |previous| new(previous).or_else(|| previous.cloned()))
             }
@@ -190,6 +193,7 @@ impl Collection {
         self.convert_if_large();
         let existed = match &mut self.form {
             Form::Small(small) => small.remove(name).is_some(),
+            Form::Large(_) if meter::is_short() => false,
             Form::Large(large) if self.kind == Kind::SortedSet => {
                 large.change(self.kind, name, |_| None).is_some()
             }

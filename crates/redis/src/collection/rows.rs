@@ -11,6 +11,7 @@ use raftmap::state::{ElementChanges, ElementsId};
 use super::kind::DUE_NOW;
 use super::skipped::Skipped;
 use crate::codec::{put_bytes, put_len, take_bytes, take_each};
+use crate::memory::{memory_of_rows, meter};
 use crate::refusal::Refusal;
 use crate::source::{Pairs, Source};
 
@@ -21,6 +22,8 @@ pub(super) const STEP_ROWS: usize = 2048;
 const STEP_BYTES: usize = 512 << 10;
 /// Reading a small row is the fastest way to see that it exists. After values of this total size, only names are read.
 const PROBED_BYTES_MAX: usize = 1 << 20;
+/// The encoding of a change, besides its name and value.
+const LENGTHS_BYTES_MAX: usize = 8;
 
 /// Sorts after the names of all rows.
 const END: &[u8] = &[u8::MAX];
@@ -110,6 +113,10 @@ impl Rows {
             + self.removed.len() * size_of::<(Bytes, bool)>()
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        memory_of_rows(self.written.len() + self.removed.len(), self.changed_bytes)
+    }
+
     pub(super) fn get(&self, name: &[u8]) -> Option<Bytes> {
         match self.written.get(name) {
             Some(written) => Some(written.value.clone()),
@@ -128,18 +135,20 @@ impl Rows {
     }
 
     pub(super) fn set(&mut self, name: Bytes, value: Bytes) {
-        let name_bytes = name.len();
+        let (name_bytes, memory_before) = (name.len(), self.memory_bytes());
         self.changed_bytes += value.len() + if self.removed.remove(&name).is_some() { 0 } else { name_bytes };
         let before = self.written.insert(name, Written { value, is_taken: false });
         self.changed_bytes -= before.map_or(0, |before| name_bytes + before.value.len());
+        meter::add_change(self.memory_bytes().saturating_sub(memory_before));
     }
 
     pub(super) fn remove(&mut self, name: Bytes) {
-        let name_bytes = name.len();
+        let (name_bytes, memory_before) = (name.len(), self.memory_bytes());
         self.changed_bytes -= self.written.remove(&name).map_or(0, |before| name_bytes + before.value.len());
         if self.is_stored && self.removed.insert(name, false).is_none() {
             self.changed_bytes += name_bytes;
         }
+        meter::add_change(self.memory_bytes().saturating_sub(memory_before));
     }
 
     /// The rows from `start` (inclusive) to `end` (exclusive).
@@ -242,11 +251,15 @@ impl Rows {
     /// The key's `value` with the changes since the last call, for the transaction. They stay visible here.
     pub(super) fn encode(&mut self, value: Vec<u8>) -> Encoded {
         let is_new = !std::mem::replace(&mut self.is_stored, true);
+        let removed = self.removed.iter().filter(|(_, is_taken)| !**is_taken).map(|(name, _)| name.len());
+        let written =
+            self.written.iter().filter(|(_, it)| !it.is_taken).map(|(name, it)| name.len() + it.value.len());
+        let bytes = removed.chain(written).map(|bytes| LENGTHS_BYTES_MAX + bytes).sum();
         let removed = self.removed.iter_mut().map(|(name, is_taken)| (name, None, is_taken));
         let written = self.written.iter_mut().map(|(name, it)| (name, Some(&it.value), &mut it.is_taken));
         let new = removed.chain(written).filter_map(|(name, value, is_taken)| {
             (!std::mem::replace(is_taken, true)).then_some((name, value))
         });
-        Encoded::Rows { value: value.into(), changes: ElementChanges::new(new), is_new }
+        Encoded::Rows { value: value.into(), changes: ElementChanges::with_capacity(bytes, new), is_new }
     }
 }

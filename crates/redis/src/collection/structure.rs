@@ -90,6 +90,11 @@ impl Structure {
         }
     }
 
+    /// Like [`Self::held_bytes`], with the memory for encoding and applying them.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        self.rows().map_or_else(|| 2 * self.held_bytes(), Rows::memory_bytes)
+    }
+
     /// About the size of all its elements.
     pub(crate) fn estimated_bytes(&self) -> usize {
         let (len, sizes): (usize, Box<dyn Iterator<Item = usize>>) = match self {

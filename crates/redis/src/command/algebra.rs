@@ -11,6 +11,7 @@ use super::words::{is, number};
 use crate::collection::Kind::{Set, SortedSet};
 use crate::collection::{Collection, Kind, decode_score, encode_score};
 use crate::draft::Draft;
+use crate::memory::meter;
 use crate::number::parse_double;
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::Reply;
@@ -172,7 +173,7 @@ impl<'a> Query<'a> {
             limit,
             self.elements(&inputs, kind, |member_bytes| {
                 bytes += ELEMENT_BYTES + member_bytes;
-                limit.check(bytes)
+                limit.admit(bytes)
             })?,
         )
     }
@@ -183,7 +184,7 @@ impl<'a> Query<'a> {
         let (inputs, mut bytes) = (Vec::from_iter(self.keys.iter().map(|key| draft.loaded(key))), 0);
         let elements = self.elements(&inputs, kind, |member_bytes| {
             bytes += ELEMENT_BYTES + member_bytes;
-            draft.limits().check_write(bytes)
+            draft.limits().check_write(bytes).and_then(|()| meter::collect(bytes))
         })?;
         let result = draft.build(kind, elements)?;
         Ok(Reply::count(draft.store(key, result)))

@@ -33,7 +33,7 @@ pub(super) fn collect(
     let mut bytes = 0;
     let check = |(name, value): (Bytes, Bytes)| {
         bytes += ELEMENT_BYTES + name.len() + value.len();
-        limit.check(bytes).map(|()| (name, value))
+        limit.admit(bytes).map(|()| (name, value))
     };
     elements.map(check).collect()
 }
@@ -54,7 +54,7 @@ pub(super) fn collect_replies(
     let mut bytes = 0;
     let check = |reply: Reply| {
         bytes += reply.bytes();
-        limit.check(bytes).map(|()| reply)
+        limit.admit(bytes).map(|()| reply)
     };
     replies.map(check).collect()
 }

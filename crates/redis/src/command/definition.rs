@@ -6,8 +6,13 @@ use super::connection::ConnectionCommand;
 use super::key_positions::Keys;
 use super::words::is;
 use crate::draft::{Draft, Effect};
+use crate::limits::CHANGED_KEY_BYTES;
+use crate::memory::meter;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
+
+/// A command with more arguments claims memory before it runs.
+const FEW_WORDS_MAX: usize = 1000;
 
 /// The result of a command.
 pub(crate) type Outcome = Result<Reply, Refusal>;
@@ -94,6 +99,13 @@ impl Command {
     fn run_counted(&self, draft: &mut Draft, counted: (Effect, usize), words: &[Bytes]) -> Outcome {
         let Run::Draft(run) = self.run else { unreachable!("a connection runs its own commands") };
         self.check_keys(draft, words)?;
+        if words.len() > FEW_WORDS_MAX {
+            // Unlike changes of members, those of keys and of a stream's entries do not stop when memory is short.
+            let names_entries = matches!(self.name, "xack" | "xclaim" | "xdel");
+            meter::expect(
+                CHANGED_KEY_BYTES * if names_entries { words.len() } else { self.keys.of(words).count() },
+            )?;
+        }
         draft.run_command(counted, words, run)
     }
 }

@@ -3,9 +3,12 @@
 //! An error would repeat for as long as the elements are there, and stop their queue. So the command returns fewer.
 
 use super::collections::ELEMENT_BYTES;
+use crate::memory::{meter, work_bytes};
 
 /// Far less than a reply can have, because a receipt stores the popped elements again.
 const BYTES_MAX: usize = 60 << 20;
+/// Removing small elements takes many times their size, and a page must never be refused for its memory.
+const WORK_MEMORY_DIVISOR: usize = 24;
 
 pub(super) struct Page {
     bytes_max: usize,
@@ -15,7 +18,7 @@ pub(super) struct Page {
 
 impl Page {
     pub(super) fn of_reply() -> Self {
-        Self { bytes_max: BYTES_MAX, bytes: 0 }
+        Self { bytes_max: BYTES_MAX.min(work_bytes() / WORK_MEMORY_DIVISOR), bytes: 0 }
     }
 
     /// Half of that, because a transaction often claims entries and reads new ones.
@@ -27,7 +30,8 @@ impl Page {
     pub(super) fn admits(&mut self, bytes: usize) -> bool {
         let is_first = self.bytes == 0;
         self.bytes += ELEMENT_BYTES + bytes;
-        is_first || !self.is_full()
+        let has_memory = meter::collect(self.bytes).is_ok();
+        is_first || (has_memory && !self.is_full())
     }
 
     pub(super) fn is_full(&self) -> bool {

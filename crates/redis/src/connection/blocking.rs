@@ -48,7 +48,7 @@ impl Connection<'_> {
             let refusal = Refusal(format!("ERR a command can wait for up to {KEYS_MAX} keys").into());
             return Ok(Err(MapError::Invalid(refusal)));
         }
-        let (shared, map, unit) = (self.shared, self.map, Arc::new(unit));
+        let (shared, map, unit) = (self.shared, self.map, Arc::new(unit.charged_to(&self.claim)));
         let deadline = wait.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         self.deliveries.probe_often(io);
         let blocked = self.listed.may_block();
@@ -142,7 +142,8 @@ async fn read_entries(
     let Some(Step { command, words, .. }) = unit.steps().next() else { return Ok(None) };
     let (changes, words) = (map.changes(&wait.keys), words.clone());
     let words = map.read(wait.keys.len(), move |draft| resolve_ids(draft, &words)).await?;
-    let unit = Arc::new(Unit::of(Task::Command(Step::new(command, words))));
+    let unit =
+        Arc::new(Unit { claim: unit.claim.clone(), ..Unit::of(Task::Command(Step::new(command, words))) });
     let mut has_waited = false;
     loop {
         let replies = run::run_one(shared, map, &unit, Origin::Client).await?;
@@ -154,6 +155,7 @@ async fn read_entries(
             return Ok(replies);
         }
         has_waited = true;
+        unit.release_memory();
         blocked.begin();
         if leave.run_until_cancelled(changes.next()).await.is_none() {
             return Ok(None);

@@ -108,7 +108,7 @@ impl Connection<'_> {
             },
             ConnectionCommand::Keys => {
                 let filter = KeyFilter { pattern: words.into_iter().next(), kind: None };
-                scan::all_keys(client, &filter, map_rights, self.shared.limits.reply()).await?
+                scan::all_keys(client, &filter, map_rights, self.shared.limits.reply(), &self.claim).await?
             }
             ConnectionCommand::DbSize => {
                 let mut count = 0;

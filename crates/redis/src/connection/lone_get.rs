@@ -31,6 +31,7 @@ impl Connection<'_> {
         self.last_command = command.name;
         let outcome = self.get(command, &request[1]).await;
         self.answer(command.name, outcome, &mut measured, io).await?;
+        self.claim.release();
         measured.count(&self.accepted, &self.shared.stats);
         Ok(true)
     }
@@ -40,7 +41,8 @@ impl Connection<'_> {
         if let Some(reply) = self.map.get(&snapshot, key.clone()).await? {
             return Ok(reply);
         }
-        let unit = Arc::new(Unit::of(Task::Command(Step::new(command, vec![key.clone()]))));
+        let unit =
+            Arc::new(Unit::of(Task::Command(Step::new(command, vec![key.clone()]))).charged_to(&self.claim));
         // Boxed, so that the future of other gets is small.
         let replies = Box::pin(run::read_on(snapshot, self.shared, self.map, &unit)).await?;
         Ok(replies

@@ -44,6 +44,7 @@ impl Connection<'_> {
                 return Ok(());
             }
         } else {
+            self.claim.add_reply(bytes);
             // Boxed, so that the future of other replies is small.
             Box::pin(self.write_in_steps(reply, bytes, io)).await?;
         }
@@ -52,18 +53,33 @@ impl Connection<'_> {
 
     /// Leaves the last part of the reply in the output.
     async fn write_in_steps(&mut self, reply: Reply, mut bytes: usize, io: &mut Io) -> io::Result<()> {
-        let mut open = Vec::from_iter(reply.put_outer(&mut self.out, self.version));
+        let mut open: Vec<Box<dyn Iterator<Item = Reply> + Send>> = vec![Box::new(std::iter::once(reply))];
         while let Some(innermost) = open.last_mut() {
             let Some(reply) = innermost.next() else {
                 open.pop();
                 continue;
             };
-            if self.out.len() > REPLY_BUFFER_BYTES_MAX {
-                bytes = bytes.saturating_sub(self.out.len());
-                self.write(bytes, io).await?;
-                tokio::task::yield_now().await;
+            self.write_if_full(&mut bytes, io).await?;
+            match reply {
+                Reply::Bulk(value) if value.len() > REPLY_BUFFER_BYTES_MAX => {
+                    Reply::put_bulk_head(value.len(), &mut self.out);
+                    for part in value.chunks(REPLY_BUFFER_BYTES_MAX) {
+                        self.write_if_full(&mut bytes, io).await?;
+                        self.out.extend_from_slice(part);
+                    }
+                    self.out.extend_from_slice(b"\r\n");
+                }
+                reply => open.extend(reply.put_outer(&mut self.out, self.version)),
             }
-            open.extend(reply.put_outer(&mut self.out, self.version));
+        }
+        Ok(())
+    }
+
+    async fn write_if_full(&mut self, unsent_bytes: &mut usize, io: &mut Io) -> io::Result<()> {
+        if self.out.len() >= REPLY_BUFFER_BYTES_MAX {
+            *unsent_bytes = unsent_bytes.saturating_sub(self.out.len());
+            self.write(*unsent_bytes, io).await?;
+            tokio::task::yield_now().await;
         }
         Ok(())
     }

@@ -101,7 +101,7 @@ impl<'a> Connection<'a> {
                     // Commands such as `SELECT` in a transaction affect the requests after it.
                     runs_alone = matches!(&finish, ReplyKind::Transaction(others, _) if !others.is_empty());
                     pending.map = pending.map.or(map);
-                    pending.units.push(Arc::new(unit));
+                    pending.units.push(Arc::new(unit.charged_to(&self.claim)));
                     Waiting::Unit(finish)
                 }
             };
@@ -142,9 +142,11 @@ impl<'a> Connection<'a> {
                             Err(error) => Err(error),
                         };
                     }
+                    self.claim.release();
                     results = run::run(self.shared, map, &units[..window.min(units.len())], Origin::Client)
                         .await
                         .into_iter();
+                    self.claim.keep_replies(|| unit::reply_bytes(results.as_slice()));
                     units = &units[results.len()..];
                     // Limit the next attempt. If only a few units complete each time, passing all remaining ones would
                     // take quadratic time.
@@ -154,6 +156,7 @@ impl<'a> Connection<'a> {
             self.answer(name, reply, measured, io).await?;
         }
         measured.restart(&self.accepted, &self.shared.stats);
+        self.claim.release();
         unit::free(all);
         Ok(())
     }
@@ -166,6 +169,10 @@ impl<'a> Connection<'a> {
         measured: &mut Measured,
         io: &mut Io,
     ) -> Result<(), ConnectionEnd> {
+        if matches!(outcome, Err(MapError::Refused(_))) {
+            // After a timeout, the draft may still grow on its thread. It keeps the old claim, which ends with it.
+            self.claim = self.shared.claim(Some(&self.accepted));
+        }
         let reply = match outcome {
             Ok(reply) => reply,
             Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) => Reply::Error(refusal.0),

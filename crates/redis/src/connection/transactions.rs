@@ -1,7 +1,7 @@
 //! Transactions: the commands between `MULTI` and `EXEC`.
 
 use std::borrow::Cow;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use raftmap::users::Rights;
@@ -164,7 +164,7 @@ impl<'a> Connection<'a> {
                 tokio::task::yield_now().await;
             }
         }
-        let unit = Unit { tasks, watched, needs_receipt: false };
+        let unit = Unit { tasks, watched, needs_receipt: false, claim: OnceLock::new() };
         Ok(Planned::Unit(Some(map), unit, ReplyKind::Transaction(others, rights)))
     }
 

@@ -25,7 +25,7 @@ use raftmap::state::{KeyHead, Operation, PublishEntry};
 
 pub(crate) use self::changes::Changes;
 pub(crate) use self::kept_ranks::{DraftRanks, KeptRanks};
-use self::slot::{Content, Current, Read, Slot};
+use self::slot::{Content, Current, Read, Slot, memory_of_value};
 pub(crate) use self::slot::{Expires, KeyState};
 pub(crate) use self::tally::{Effect, Invalid};
 use self::tally::{Loaded, Running, Tally};
@@ -33,6 +33,7 @@ pub(crate) use self::uncommitted::Uncommitted;
 use self::uncommitted::{Stacked, place_of};
 use crate::collection::Type;
 use crate::limits::{Limits, Size};
+use crate::memory::{memory_of_rows, meter};
 use crate::pubsub::Counts;
 use crate::refusal::{Refusal, WRONG_TYPE};
 use crate::source::Source;
@@ -286,7 +287,7 @@ impl Draft {
         let slot = self.read_slot(index, key);
         // A copy takes less memory than a shared part of a request or of a script's argument.
         self.slots.insert(Bytes::copy_from_slice(key), slot);
-        self.tally.may_have_grown(key.len());
+        self.tally.may_have_grown(size_of::<Slot>() + key.len());
         self.expire_fields(index);
         index
     }
@@ -411,6 +412,7 @@ impl Draft {
 
     fn put(&mut self, key: &Bytes, value: Bytes, expires: Expires) {
         let bytes = value.len();
+        meter::add_change(memory_of_value(&value));
         self.replace_slot(key, Some(Current { content: Content::Value(value, None), expires }), bytes);
     }
 
@@ -438,6 +440,7 @@ impl Draft {
     /// Publishes a message when the draft is committed.
     pub(crate) fn publish(&mut self, channel: Bytes, message: Bytes) {
         self.tally.published_bytes += channel.len() + message.len();
+        meter::add_change(memory_of_rows(1, channel.len() + message.len()));
         self.messages.push(PublishEntry { key: channel, value: message });
     }
 

@@ -6,6 +6,7 @@ use raftmap::state::Operation;
 use super::Draft;
 use super::tally::{Effect, Invalid, Running};
 use crate::limits::{ReplyLimit, Size};
+use crate::memory::{memory_of_rows, meter};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 
@@ -28,25 +29,35 @@ impl Draft {
         self.tally.effect = self.tally.effect.max(effect);
         let outcome = run(self, words);
         self.running = Running::default();
+        meter::end_command(0);
         if effect > Effect::Reads {
             // An item that moves between keys is in the reply.
             let of_words = words.iter().map(|word| ELEMENT_BYTES + word.len()).sum::<usize>();
             self.tally.may_have_grown(of_words + outcome.as_ref().map_or(0, Reply::bytes));
         }
         if self.tally.needs_measuring(self.slots.len()) {
-            self.tally.measured(self.measure());
+            self.measure();
         }
         outcome
     }
 
-    fn measure(&self) -> usize {
-        let slots = self.slots.iter().map(|(key, slot)| key.len() + slot.held_bytes());
+    fn measure(&mut self) {
+        let (mut held_bytes, mut read_bytes, mut changed_bytes) = (0, 0, 0);
+        for (key, slot) in &self.slots {
+            held_bytes += key.len() + slot.held_bytes();
+            *if slot.is_changed { &mut changed_bytes } else { &mut read_bytes } += slot.memory_bytes(key);
+        }
         let operations = self.operations.iter().map(|operation| match operation {
             Operation::Elements(entry) => ELEMENT_BYTES + entry.value.len() + entry.changes.bytes().len(),
             other => ELEMENT_BYTES + other.key().len(),
         });
         let messages = self.messages.iter().map(|it| ELEMENT_BYTES + it.key.len() + it.value.len());
-        slots.chain(operations).chain(messages).sum()
+        let others = operations.chain(messages).sum();
+        self.tally.measured(held_bytes + others);
+        // The keys of a script can be in its draft for another database.
+        if !self.slots.is_empty() {
+            meter::set_draft(read_bytes, changed_bytes + memory_of_rows(0, others));
+        }
     }
 
     /// Counts elements that the command adds, but that are not among its arguments. Fails before they take much time or
@@ -56,6 +67,7 @@ impl Draft {
             let adding = self.running.adding_bytes.get() + elements * COPIED_BYTES + bytes;
             self.limits.check_write(adding)?;
             self.running.adding_bytes.set(adding);
+            meter::check()?;
         }
         Ok(())
     }
@@ -70,7 +82,7 @@ impl Draft {
     /// Counts a value that the running command gets.
     pub(super) fn count_got(&mut self, bytes: usize) -> Result<(), Refusal> {
         self.running.got_bytes += bytes;
-        self.reply_limit().check(self.running.got_bytes).inspect_err(|refusal| self.refuse(refusal.clone()))
+        self.reply_limit().admit(self.running.got_bytes).inspect_err(|refusal| self.refuse(refusal.clone()))
     }
 
     pub(crate) fn reply_limit(&self) -> ReplyLimit {
@@ -89,6 +101,7 @@ impl Draft {
 
     /// Checks that the results of all commands are right.
     pub(crate) fn check_results(&self) -> Result<(), Invalid> {
+        meter::check().map_err(Invalid::Refused)?;
         self.invalid.clone().map_or(Ok(()), Err)
     }
 

@@ -11,10 +11,28 @@ use raftmap_raft::LogIndex;
 
 use crate::codec::take_u64;
 use crate::collection::{Encoded, Structure, Type, due_ms};
+use crate::limits::CHANGED_KEY_BYTES;
+use crate::memory::memory_of_rows;
 use crate::refusal::{Refusal, WRONG_TYPE};
 
 /// About the memory for a decoded structure, besides its elements.
 pub(super) const STRUCTURE_BYTES: usize = 1 << 10;
+
+/// The memory for a key that is only read, besides its name.
+const READ_KEY_BYTES: usize = 128;
+
+/// The memory for a new value. Small ones are freed as fast as they are encoded, and the engine does not copy many rows.
+pub(super) fn memory_of_value(value: &[u8]) -> usize {
+    const SMALL_BYTES_MAX: usize = 1 << 10;
+    value.len() * if value.len() <= SMALL_BYTES_MAX { 1 } else { 2 }
+}
+
+/// A table's index has a key for each block of 4 KiB, and is in memory several times while the table is written. So its
+/// share for a key grows with the square of the key's length.
+fn memory_of_index(key: &[u8]) -> usize {
+    const SHORT_BYTES_MAX: usize = 256;
+    (key.len().saturating_sub(SHORT_BYTES_MAX).pow(2) >> 10).min(4 * key.len())
+}
 
 /// When a key expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -181,6 +199,26 @@ impl Slot {
             Content::Structure(structure) => STRUCTURE_BYTES + structure.held_bytes(),
             Content::Changes(value, changes) => value.len() + changes.bytes().len(),
         })
+    }
+
+    /// The most memory that the key takes, in the draft or while its changes are applied.
+    pub(super) fn memory_bytes(&self, key: &[u8]) -> usize {
+        if !self.is_changed {
+            return READ_KEY_BYTES + 2 * key.len();
+        }
+        let of_content = self.now.as_deref().map_or(0, |Current { content, expires }| {
+            let moves_expiry = self.before.expires_at_ms.is_some() && *expires != Expires::Never;
+            let of_expiry = if moves_expiry { READ_KEY_BYTES + key.len() } else { 0 };
+            of_expiry
+                + match content {
+                    Content::Unread(value, ..) | Content::Value(value, _) => memory_of_value(value),
+                    Content::Structure(structure) => 2 * STRUCTURE_BYTES + structure.memory_bytes(),
+                    Content::Changes(value, changes) => {
+                        memory_of_rows(changes.iter().count(), value.len() + changes.bytes().len())
+                    }
+                }
+        });
+        CHANGED_KEY_BYTES + 2 * key.len() + memory_of_index(key) + of_content
     }
 
     /// Frees memory: drops a content that can be read again, or encodes a structure that has changed.

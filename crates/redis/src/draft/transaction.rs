@@ -31,12 +31,11 @@ impl Draft {
             None => Revision::from(number),
         };
         let mut add = |operation: Operation, read| {
-            txn.then(&operation);
+            txn.then_in_pieces(&operation);
             changes.take_if(|changes| !changes.add(&operation, || revision(read)));
         };
         for (key, slot) in &mut self.slots {
             slot.flush(key, &mut self.operations);
-            self.operations.drain(..).for_each(|operation| add(operation, slot.before.revision));
             move_timer(key, slot, &mut timers);
             let unchanged = (!slot.is_changed).then_some(slot.before.revision);
             // What a reader has would replace the ranks that it has borrowed.
@@ -48,6 +47,7 @@ impl Draft {
                 ranks.push((key, unchanged.map(revision), std::mem::take(of_set)));
             }
             slot.now = None;
+            self.operations.drain(..).for_each(|operation| add(operation, slot.before.revision));
         }
         let messages = self.messages.drain(..).map(Operation::Publish);
         timers.into_iter().chain(messages).for_each(|operation| add(operation, LogIndex(0)));

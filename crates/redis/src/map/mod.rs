@@ -38,7 +38,7 @@ pub(crate) struct Map {
     pub(crate) client: Client,
     pub(crate) database: usize,
     name: MapName,
-    node: Node,
+    pub(crate) node: Node,
     limits: Limits,
     /// The revision of the latest write of this server, which its stale reads include. All databases share it, because
     /// revisions are cluster-wide.

@@ -15,6 +15,8 @@ use super::topic::{Topic, TopicKind};
 /// many bytes.
 const BACKLOG_WRITES: usize = 4;
 const BACKLOG_BYTES_MIN: usize = 256 << 20;
+/// Either queue takes at most this part of the server's memory, unless one write is larger.
+const MEMORY_DIVISOR: usize = 8;
 
 /// The subscriptions of all connections of a port.
 pub(crate) struct Broker {
@@ -29,9 +31,10 @@ impl Broker {
     pub(crate) fn new(node: Option<&Node>, write_bytes_max: usize) -> Self {
         let bytes_max =
             write_bytes_max.saturating_mul(BACKLOG_WRITES).max(raftmap::memory::scaled(BACKLOG_BYTES_MIN));
+        let share_bytes = (raftmap::memory::limit_bytes() / MEMORY_DIVISOR).max(write_bytes_max);
         Self {
-            subscribers: Mutex::new(Subscribers::new(bytes_max)),
-            feed: node.map(|node| MessageFeed::new(node.clone(), bytes_max)),
+            subscribers: Mutex::new(Subscribers::new(bytes_max.min(share_bytes))),
+            feed: node.map(|node| MessageFeed::new(node.clone(), share_bytes)),
             counts: Arc::default(),
         }
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::HashMap;
+use raftmap::front::HeldMemory;
 use raftmap::node::Node;
 use raftmap::peers::{LinkReader, LinkWriter};
 use tokio::task::spawn_blocking;
@@ -14,9 +15,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::mesh;
 use super::messages::{ToFollower, ToLeader};
-use super::transport::{Inbox, Outbox};
+use super::transport::{Inbox, MEMORY_TIMEOUT, Outbox};
 use super::units::Receiver;
 use crate::command::{Wait, Wanted};
+use crate::map::MapError;
+use crate::memory::UNCOUNTED_BYTES_MAX;
+use crate::refusal::OUT_OF_MEMORY;
 use crate::run::{self, Origin};
 use crate::shared::Shared;
 use crate::unit::{self, Unit};
@@ -24,6 +28,11 @@ use crate::upkeep::Undo;
 
 /// How long a link stays open after its port. A server that shuts down hands its leadership over meanwhile.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A leader with memory for so many of the largest requests need not count those of its followers, which limit their own.
+const AMPLE_REQUESTS: usize = 16;
+/// Decoded arguments take about so many times the size of their message, unless they are very short.
+const DECODED_FACTOR: usize = 3;
 
 /// Accepts links, as long as the port is open.
 pub(crate) async fn accept(shared: Arc<Shared>, node: Node) {
@@ -77,6 +86,7 @@ impl Accepted {
         let mut receiver = Receiver::default();
         loop {
             self.outbox.until_room().await;
+            let memory = self.wait_for_memory(inbox.next_bytes().await?).await;
             let message = inbox.next().await?;
             if let Some(server) = mesh::hello_of(&message) {
                 let followers = &self.shared.relay.followers;
@@ -91,13 +101,9 @@ impl Accepted {
             let (this, mut waiting) =
                 (Arc::clone(self), self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
             match message {
-                ToLeader::Run(database, units) => drop(tokio::spawn(async move {
-                    let results =
-                        run::run(&this.shared, this.shared.databases.get(database), &units, Origin::Server)
-                            .await;
-                    this.outbox.send(ToFollower::Done(number, results).encode());
-                    unit::free(units);
-                })),
+                ToLeader::Run(database, units) => {
+                    drop(tokio::spawn(this.run(number, database, units, memory)))
+                }
                 ToLeader::Wait(database, unit) => {
                     let wait = unit.steps().next()?.wait().filter(|wait| wait.wanted != Wanted::Entry)?;
                     let leave = waiting.entry(number).insert_entry(self.ended.child_token()).get().clone();
@@ -105,6 +111,45 @@ impl Accepted {
                 }
                 ToLeader::Leave => waiting.get(&number).into_iter().for_each(CancellationToken::cancel),
             }
+        }
+    }
+
+    /// Reserves memory for a long message, if that is possible in time. It cannot be skipped: later ones refer to its
+    /// scripts.
+    async fn wait_for_memory(&self, message_bytes: usize) -> Option<HeldMemory> {
+        let bytes_max = self.shared.limits.request_bytes_max();
+        if message_bytes <= UNCOUNTED_BYTES_MAX
+            || raftmap::memory::limit_bytes() / AMPLE_REQUESTS >= bytes_max
+        {
+            return None;
+        }
+        let memory = self.shared.acceptor.request_memory();
+        let _timed_out =
+            memory.hold_within(bytes_max.min(DECODED_FACTOR * message_bytes), MEMORY_TIMEOUT).await;
+        Some(memory)
+    }
+
+    async fn run(
+        self: Arc<Self>,
+        number: u64,
+        database: usize,
+        units: Vec<Arc<Unit>>,
+        memory: Option<HeldMemory>,
+    ) {
+        let (shared, claim) = (&self.shared, self.shared.claim(None));
+        units.iter().for_each(|unit| drop(unit.claim.set(Arc::clone(&claim))));
+        let held =
+            memory.as_ref().map(|memory| memory.hold(units.iter().map(|unit| unit.request_bytes()).sum()));
+        let results = match held {
+            Some(Err(_)) => vec![Err(MapError::Refused(OUT_OF_MEMORY))],
+            _ => run::run(shared, shared.databases.get(database), &units, Origin::Server).await,
+        };
+        claim.keep_replies(|| unit::reply_bytes(&results));
+        self.outbox.send(ToFollower::Done(number, results).encode());
+        unit::free(units);
+        // The replies stay claimed while they queue.
+        if self.outbox.is_full() {
+            self.ended.run_until_cancelled(self.outbox.until_room()).await;
         }
     }
 

@@ -13,7 +13,7 @@ use tracing::debug;
 
 use super::link::Link;
 use super::messages::ToFollower;
-use super::transport::{Inbox, Outbox};
+use super::transport::{Inbox, MEMORY_TIMEOUT, Outbox};
 use crate::shared::Shared;
 
 /// The pauses between attempts to connect. A leader without a Redis port never accepts.
@@ -87,9 +87,16 @@ async fn connect(shared: &Arc<Shared>, node: &Node, leader: NodeId, ended: &Canc
 }
 
 async fn read(link: &Link, shared: &Shared, mut inbox: Inbox) {
+    let claim = shared.claim(None);
     while !link.is_drained()
-        && let Some(message) = inbox.next().await.and_then(ToFollower::decode)
+        && let Some(bytes) = inbox.next_bytes().await
     {
+        if !claim.raise(bytes) {
+            // A reply can contain a job, so it is read in any case.
+            let _timed_out = timeout(MEMORY_TIMEOUT, claim.wait_for(bytes)).await;
+        }
+        let Some(message) = inbox.next().await.and_then(ToFollower::decode) else { return };
+        claim.release();
         match message {
             ToFollower::Done(number, results) => link.answer(number, results),
             ToFollower::ForwardAll(all) => link.set_takes_all(all),

@@ -65,6 +65,10 @@ impl Link {
 
     /// `None`: it was not sent.
     fn request(&self, message: &ToLeader) -> Option<(u64, Answer)> {
+        if let ToLeader::Run(_, units) = message {
+            // The answer may wait for memory.
+            units.iter().for_each(|unit| unit.release_memory());
+        }
         let mut requests = self.requests();
         requests.last_number += 1;
         let (number, (sender, answer)) = (requests.last_number, oneshot::channel());

@@ -1,10 +1,15 @@
 //! Messages over a link between two servers. Each is preceded by its length.
 
+use std::time::Duration;
+
 use bytes::{Buf, Bytes, BytesMut};
 use raftmap::peers::{LinkReader, LinkWriter};
 use tokio::sync::{mpsc, watch};
 
 use crate::codec::{LENGTH_BYTES, put_len, split_front};
+
+/// How long a large message waits for memory before it is read anyway. All later ones of its link wait, too.
+pub(super) const MEMORY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// More than a reply has, or a request under the highest limits.
 const MESSAGE_BYTES_MAX: usize = 3 << 29;
@@ -102,16 +107,28 @@ impl Inbox {
         Self { reader, received: BytesMut::new() }
     }
 
-    /// The next message; `None` if the link has ended.
-    pub(super) async fn next(&mut self) -> Option<Bytes> {
+    /// The size of the next message, before most of it is in memory; `None` if the link has ended.
+    pub(super) async fn next_bytes(&mut self) -> Option<usize> {
         loop {
-            match self.received.chunk().try_get_u32_le().map(|len| LENGTH_BYTES + len as usize) {
-                Ok(len) if len > MESSAGE_BYTES_MAX => return None,
-                Ok(len) if len <= self.received.len() => {
-                    return Some(split_front(&mut self.received, len).slice(LENGTH_BYTES..));
+            match self.received.chunk().try_get_u32_le() {
+                Ok(len) => {
+                    return Some(LENGTH_BYTES + len as usize).filter(|bytes| *bytes <= MESSAGE_BYTES_MAX);
                 }
-                _ => self.received.extend_from_slice(&self.reader.next().await?),
+                Err(_) => self.received.extend_from_slice(&self.reader.next().await?),
             }
         }
+    }
+
+    /// The next message; `None` if the link has ended.
+    pub(super) async fn next(&mut self) -> Option<Bytes> {
+        let bytes = self.next_bytes().await?;
+        if bytes > WRITE_BYTES {
+            // With room for the start of the next one, since growing would copy it.
+            self.received.reserve((bytes + WRITE_BYTES).saturating_sub(self.received.len()));
+        }
+        while self.received.len() < bytes {
+            self.received.extend_from_slice(&self.reader.next().await?);
+        }
+        Some(split_front(&mut self.received, bytes).slice(LENGTH_BYTES..))
     }
 }

@@ -3,7 +3,7 @@
 //! The follower checks the permissions for commands. A script finds its keys while it runs, so it is sent with the
 //! rights of its user. Both are sent once, and then named by their slots in tables that the two ends keep alike.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, Bytes};
 use raftmap::state::{KeyRange, MapName};
@@ -135,7 +135,12 @@ impl Receiver {
     pub(super) fn take(&mut self, rest: &mut Bytes) -> Option<Unit> {
         let needs_receipt = rest.try_get_u8().ok()? == 1;
         let watched = take_each(rest, |rest| take_bytes(rest).zip(KeyState::take(rest)))?;
-        Some(Unit { tasks: take_each(rest, |rest| self.take_task(rest))?, watched, needs_receipt })
+        Some(Unit {
+            tasks: take_each(rest, |rest| self.take_task(rest))?,
+            watched,
+            needs_receipt,
+            claim: OnceLock::new(),
+        })
     }
 
     fn take_task(&mut self, rest: &mut Bytes) -> Option<Task> {

@@ -332,6 +332,7 @@ impl<'a> Run<'a> {
             _ if nth > 0 => Attempt::Again,
             Cause::Failed(error) => return Err(error),
             Cause::Waits(reserved) => Attempt::Ended(Progress::Waits(reserved)),
+            Cause::LacksMemory(bytes) => Attempt::Ended(Progress::LacksMemory(bytes)),
             // Reserved at once, so that it keeps its place before the next units of its lane.
             Cause::Outgrown(size, keys) => {
                 let is_next = self.lane.is_some() && self.units[0].writes();

@@ -82,7 +82,7 @@ pub(super) fn conclude(mut batch: Jobs, progress: Progress, shared: &Shared, dat
             }
             return rest;
         }
-        of_first @ (Progress::Waits(_) | Progress::Outgrown(..)) => {
+        of_first @ (Progress::Waits(_) | Progress::LacksMemory(_) | Progress::Outgrown(..)) => {
             drop(batch.remove(0).job.results.send(of_first))
         }
         Progress::Yielded => batch.iter_mut().for_each(|queued| queued.job.has_yielded = true),

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -32,8 +33,10 @@ async fn follow(shared: Arc<Shared>, database: usize, key: Bytes) {
 }
 
 async fn wake(shared: &Arc<Shared>, map: &Map, keys: &[Bytes]) {
-    let unit = Arc::new(Unit::of(Task::Wake { keys: keys.to_vec(), new: None }));
+    let unit =
+        Arc::new(Unit::of(Task::Wake { keys: keys.to_vec(), new: None }).charged_to(&shared.claim(None)));
     while run_one(shared, map, &unit, Origin::Server).await.is_err() {
+        unit.release_memory();
         sleep(RETRY_PAUSE).await;
     }
 }
@@ -64,7 +67,8 @@ impl Place {
             let is_behind = takes_element && waiters.has_unclaimed_at_all(&wait.keys, &wait.wanted);
             (is_behind, waiters.add(wait.keys.clone(), &wait.wanted, waiter))
         };
-        let first = Arc::new(Unit::of(Task::Wake { keys: unit.keys().cloned().collect(), new: Some(id) }));
+        let first = Unit::of(Task::Wake { keys: unit.keys().cloned().collect(), new: Some(id) });
+        let first = Arc::new(Unit { claim: unit.claim.clone(), ..first });
         (Self { waiters: waiters.clone(), id, missed, first, is_behind_others }, Served(served))
     }
 }
@@ -104,7 +108,8 @@ pub(crate) fn wait_here<F: FnOnce()>(
             (place, shared.databases.get(database), &shared.runner.of(database).watched);
         let start = |key| tokio::spawn(follow(Arc::clone(&shared), database, key));
         // However short its time is, it takes what is there.
-        let first = || run_one(&shared, map, &place.first, Origin::Server);
+        let first =
+            || run_one(&shared, map, &place.first, Origin::Server).inspect(|_| place.first.release_memory());
         if !place.is_behind_others {
             first().await?;
         }

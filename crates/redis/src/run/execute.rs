@@ -12,6 +12,7 @@ use crate::command;
 use crate::draft::{Changes, Draft, DraftRanks, Invalid, KeyState, Uncommitted};
 use crate::limits::Size;
 use crate::map::MapError;
+use crate::memory::meter::{self, Shortage};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::script::Interpreter;
@@ -87,8 +88,18 @@ pub(super) enum Cause {
     Failed(MapError),
     /// It changes a key that is reserved.
     Waits(Arc<Reserved>),
+    LacksMemory(usize),
     /// It needs this size, and has used these keys so far.
     Outgrown(Size, Vec<Key>),
+}
+
+impl From<Shortage> for Cause {
+    fn from(shortage: Shortage) -> Self {
+        match shortage {
+            Shortage::Passing(bytes) => Self::LacksMemory(bytes),
+            Shortage::Lasting(refusal) => Self::Failed(MapError::Invalid(refusal)),
+        }
+    }
 }
 
 /// What units need to run, besides their draft.
@@ -142,15 +153,20 @@ impl Execution {
         if self.serving.is_some() {
             draft.note_changes();
         }
+        let metered = meter::begin();
         for (nth, unit) in units.iter().enumerate() {
-            let stopped = |cause| Stopped { nth, cause };
+            metered.charge_to(unit.claim.get(), !unit.wakes());
+            // Any other cause may be a consequence of a shortage.
+            let stopped = |cause| Stopped { nth, cause: metered.shortage().map_or(cause, Cause::from) };
             let failed = |error| stopped(Cause::Failed(error));
             let is_unchanged = unit.watched.iter().all(|(key, state)| draft.is_unchanged(key, *state));
             let (mut of_unit, mut checked) = (Vec::with_capacity(unit.tasks.len()), draft.check_results());
             for task in unit.tasks.iter().take_while(|_| is_unchanged) {
                 let earlier = of_unit.len();
                 draft = self.run_task((unit, task), draft, &mut interpreter, &mut of_unit).map_err(failed)?;
-                reply_bytes += of_unit[earlier..].iter().map(Reply::bytes).sum::<usize>();
+                let bytes = of_unit[earlier..].iter().map(Reply::bytes).sum::<usize>();
+                meter::end_command(size_of::<Task>() + bytes);
+                reply_bytes += bytes;
                 if let Err(refusal) = draft.reply_limit().check(reply_bytes) {
                     draft.refuse(refusal);
                 }
@@ -171,6 +187,7 @@ impl Execution {
             if checked.is_ok() && draft.database() == database {
                 self.serving.iter_mut().for_each(|serving| serving.serve(&mut draft, &[]));
             }
+            meter::check().map_err(|refusal| failed(MapError::Invalid(refusal)))?;
             match (checked, overlap.check(&draft, &self.earlier)) {
                 (Err(Invalid::Refused(refusal)), _) => return Err(failed(MapError::Invalid(refusal))),
                 (_, Err(cause)) => return Err(stopped(cause)),
@@ -179,6 +196,7 @@ impl Execution {
                 }
                 (Err(Invalid::Behind(key)), _) => {
                     (draft, self.serving) = (draft.for_database(draft.database()), None);
+                    metered.charge_to(None, false);
                     draft.tend(&key);
                     return Ok(self.finish(Achieved::Upkeep, draft));
                 }
@@ -191,6 +209,7 @@ impl Execution {
                 break;
             }
         }
+        drop(metered);
         Ok(self.finish(Achieved::Replies(replies), draft))
     }
 

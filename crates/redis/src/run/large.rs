@@ -51,7 +51,9 @@ pub(super) async fn run(
     let (units, runner) = (std::slice::from_ref(unit), &shared.runner);
     let may_conflict = unit.writes() && !unit.is_blind();
     let needs_leader = may_conflict && map.takes_large_writes();
-    if let Some(link) = shared.relay.link().filter(|_| needs_leader && may_forward) {
+    // A follower has no memory for a large draft of its own while it applies one of the leader.
+    let prefers_leader = unit.writes() && size == Size::Large && map.takes_large_writes();
+    if let Some(link) = shared.relay.link().filter(|_| (needs_leader || prefers_leader) && may_forward) {
         reservation = None;
         if let Some(results) = link.run(map.database, units).await {
             return results;
@@ -65,6 +67,7 @@ pub(super) async fn run(
     let mut awaited = may_conflict.then(|| named().find_map(|key| earlier.of_key(key))).flatten();
     drop(earlier);
     loop {
+        unit.release_memory();
         let memory = if size == Size::Large { &runner.large_units } else { &runner.medium_units };
         let at_once = memory.try_acquire().ok().filter(|_| awaited.is_none());
         let _permit = match at_once {
@@ -75,11 +78,21 @@ pub(super) async fn run(
         if may_conflict && let Err(error) = map.advance_time(Bytes::from_static(b"-")).await {
             return vec![Err(error)];
         }
-        match Run::new(shared, map, units, None).with_size(size, reservation.as_ref()).finish().await {
-            Progress::Done(results) => return results,
-            Progress::Waits(reserved) => awaited = Some(reserved),
-            Progress::Outgrown(needed, _) => size = needed,
-            Progress::Yielded | Progress::BusyElsewhere => unreachable!("only the batch of a lane ends so"),
+        loop {
+            match Run::new(shared, map, units, None).with_size(size, reservation.as_ref()).finish().await {
+                Progress::Done(results) => return results,
+                // It keeps its turn, so that it waits for nothing once it has the memory.
+                Progress::LacksMemory(bytes) => match unit.wait_for_memory(bytes).await {
+                    Ok(()) => continue,
+                    Err(error) => return vec![Err(error)],
+                },
+                Progress::Waits(reserved) => awaited = Some(reserved),
+                Progress::Outgrown(needed, _) => size = needed,
+                Progress::Yielded | Progress::BusyElsewhere => {
+                    unreachable!("only the batch of a lane ends so")
+                }
+            }
+            break;
         }
     }
 }

@@ -70,7 +70,15 @@ pub(crate) async fn run(
     loop {
         match run_once(shared, map, units, may_forward).await {
             Progress::Done(results) => return results,
-            Progress::Waits(reserved) => reserved.passable().await,
+            Progress::Waits(reserved) => {
+                units[0].release_memory();
+                reserved.passable().await;
+            }
+            Progress::LacksMemory(bytes) => {
+                if let Err(error) = units[0].wait_for_memory(bytes).await {
+                    return vec![Err(error)];
+                }
+            }
             // Boxed, so that the future of small units is small.
             Progress::Outgrown(size, reservation) => {
                 return Box::pin(large::run(shared, map, &units[0], (size, reservation), may_forward)).await;
@@ -150,7 +158,7 @@ pub(crate) async fn read_on(
         Progress::Outgrown(size, reservation) => {
             large::run(shared, map, unit, (size, reservation), false).await.swap_remove(0)
         }
-        Progress::Waits(_) | Progress::Yielded | Progress::BusyElsewhere => {
+        Progress::Waits(_) | Progress::LacksMemory(_) | Progress::Yielded | Progress::BusyElsewhere => {
             run_one(shared, map, unit, Origin::Client).await
         }
     }

@@ -15,6 +15,8 @@ pub(super) enum Progress {
     BusyElsewhere,
     /// The first one changes a key of a large unit, and is to run after that.
     Waits(Arc<Reserved>),
+    /// The first one is to run when this much working memory is free.
+    LacksMemory(usize),
     /// The first one is to run alone, with this size. The keys that it has used so far may be reserved for it.
     Outgrown(Size, Option<Reservation>),
 }

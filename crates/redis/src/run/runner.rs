@@ -15,7 +15,7 @@ use crate::draft::KeptRanks;
 use crate::source::DATABASES;
 use crate::unit::Unit;
 
-/// The maximum number of threads that run scripts. Each uses memory, too.
+/// The maximum number of threads that run scripts, with ample memory. A small script does not claim its memory.
 const SCRIPT_THREADS_MAX: usize = 32;
 /// How many units of medium size run at once, besides one large unit.
 const MEDIUM_UNITS_MAX: usize = 2;
@@ -59,7 +59,7 @@ impl Runner {
         Self {
             databases: std::array::from_fn(new),
             kept_ranks: Arc::default(),
-            script_threads: Semaphore::new(SCRIPT_THREADS_MAX),
+            script_threads: Semaphore::new(raftmap::memory::scaled(SCRIPT_THREADS_MAX)),
             reservations: Arc::default(),
             medium_units: Semaphore::new(MEDIUM_UNITS_MAX),
             large_units: Semaphore::new(1),

@@ -11,6 +11,7 @@ use mlua::{HookTriggers, Lua, VmState};
 
 use super::deadline::{Deadline, Work};
 use crate::limits::{Limits, ReplyLimit};
+use crate::memory::{meter, work_bytes};
 use crate::refusal::Refusal;
 
 /// Lua calls the hook after this many instructions, and at the times that `lua/additions.h` describes.
@@ -33,9 +34,11 @@ static TURN_IS_FREE: Condvar = Condvar::new();
 struct Turn;
 
 impl Turn {
-    fn wait() -> Self {
+    /// A single step can allocate `bytes` before the script claims them.
+    fn wait(bytes: usize) -> Self {
+        let turns = (work_bytes() / bytes).clamp(1, TURNS);
         let taken = TAKEN_TURNS.lock().unwrap_or_else(PoisonError::into_inner);
-        *TURN_IS_FREE.wait_while(taken, |taken| *taken >= TURNS).unwrap_or_else(PoisonError::into_inner) += 1;
+        *TURN_IS_FREE.wait_while(taken, |taken| *taken >= turns).unwrap_or_else(PoisonError::into_inner) += 1;
         Self
     }
 }
@@ -72,11 +75,19 @@ fn with<T>(run: impl FnOnce(&mut Budget) -> T) -> Option<T> {
 }
 
 impl Budget {
+    /// Leaves room for garbage, and for the step that exceeds the limit.
+    fn allocation_bytes_max(&self) -> usize {
+        self.bytes_max.saturating_mul(3) / 2
+    }
+
     /// Notes that the script needs this much memory.
     fn hold(&mut self, bytes: usize) {
+        if bytes > SMALL_BYTES_MAX {
+            meter::check().unwrap_or_else(|refusal| self.stop(&refusal.0));
+        }
         if bytes > SMALL_BYTES_MAX && self.turn.is_none() && self.stopped.is_none() {
             let asked = Instant::now();
-            self.turn = Some(Turn::wait());
+            self.turn = Some(Turn::wait(self.allocation_bytes_max()));
             self.began += asked.elapsed();
         }
     }
@@ -85,7 +96,7 @@ impl Budget {
         let bytes = self.bytes_max;
         self.stop(&match self.turn.is_none() && bytes > SMALL_ALLOCATION_BYTES_MAX {
             true => format!("ERR a small script cannot grow to {SMALL_ALLOCATION_BYTES_MAX} bytes of memory in one step"),
-            false => format!("ERR the script needs more than {bytes} bytes of memory, a limit that grows with --redis-write-bytes-max"),
+            false => format!("ERR the script needs more than {bytes} bytes of memory, a limit that grows with --redis-write-bytes-max and the memory of the server"),
         });
     }
 
@@ -101,6 +112,7 @@ pub(super) struct Guard;
 impl Drop for Guard {
     fn drop(&mut self) {
         BUDGET.set(None);
+        meter::set_script(0);
     }
 }
 
@@ -109,7 +121,7 @@ pub(super) fn begin(limits: &Limits) -> Guard {
     BUDGET.set(Some(Budget {
         began: Instant::now(),
         deadline: Deadline::new(limits.write_keys_max),
-        bytes_max: largest.saturating_mul(COPIES).max(SMALL_BYTES_MAX),
+        bytes_max: largest.saturating_mul(COPIES).min(work_bytes() / 3 * 2).max(SMALL_BYTES_MAX),
         reply: limits.reply(),
         collect_at_bytes: SMALL_BYTES_MAX,
         turn: None,
@@ -134,9 +146,9 @@ fn hook(lua: &Lua, _: &Debug<'_>) -> mlua::Result<VmState> {
     checked.map(|()| VmState::Continue)
 }
 
-/// Sets the size at which allocations fail. It leaves room for garbage, and for the step that exceeds the limit.
+/// Sets the size at which allocations fail.
 pub(super) fn limit_allocations(lua: &Lua) -> mlua::Result<()> {
-    let large = with(|budget| budget.turn.as_ref().map(|_| budget.bytes_max.saturating_mul(3) / 2));
+    let large = with(|budget| budget.turn.as_ref().map(|_| budget.allocation_bytes_max()));
     lua.set_memory_limit(large.flatten().unwrap_or(0).max(SMALL_ALLOCATION_BYTES_MAX)).map(drop)
 }
 
@@ -149,6 +161,8 @@ pub(super) fn make_room(lua: &Lua, bytes: usize) -> mlua::Result<()> {
     lua.gc_collect()?;
     let live = lua.used_memory();
     with(|budget| {
+        // Before the wait for a turn, so that waiting scripts count, too.
+        meter::set_script(if live + bytes > SMALL_BYTES_MAX { live + 2 * bytes } else { 0 });
         budget.hold(live + bytes);
         if live > budget.bytes_max {
             budget.out_of_memory();
@@ -157,6 +171,10 @@ pub(super) fn make_room(lua: &Lua, bytes: usize) -> mlua::Result<()> {
         // The margin keeps a script near its limit from collecting at every step.
         budget.collect_at_bytes =
             (2 * live + bytes).clamp(SMALL_BYTES_MAX, allowed.saturating_add(allowed / 8));
+        if budget.turn.is_some() {
+            // Lua does not count what the allocator adds to its objects.
+            meter::set_script((budget.collect_at_bytes / 4 * 5).max(live + 2 * bytes));
+        }
     });
     limit_allocations(lua)?;
     check()
@@ -169,6 +187,8 @@ pub(super) fn check_buffer(bytes: usize) -> mlua::Result<()> {
         if bytes > budget.bytes_max / 2 {
             budget.hold(bytes);
             budget.out_of_memory();
+        } else if bytes > SMALL_BYTES_MAX {
+            meter::expect(2 * bytes).unwrap_or_else(|refusal| budget.stop(&refusal.0));
         }
     });
     note_buffer(bytes)
@@ -176,7 +196,7 @@ pub(super) fn check_buffer(bytes: usize) -> mlua::Result<()> {
 
 /// Like [`check_buffer`], for the reply of the script.
 pub(super) fn check_reply(bytes: usize) -> mlua::Result<()> {
-    with(|budget| budget.reply.check(bytes).unwrap_or_else(|refusal| budget.stop(&refusal.0)));
+    with(|budget| budget.reply.admit(bytes).unwrap_or_else(|refusal| budget.stop(&refusal.0)));
     note_buffer(bytes)
 }
 
@@ -193,6 +213,7 @@ pub(super) fn note_buffer(bytes: usize) -> mlua::Result<()> {
 /// Fails if the script is stopped, or its time is used up.
 pub(super) fn check() -> mlua::Result<()> {
     with(|budget| {
+        meter::check().unwrap_or_else(|refusal| budget.stop(&refusal.0));
         budget.deadline.check(budget.began.elapsed()).unwrap_or_else(|reason| budget.stop(&reason))
     });
     stopped().map_or(Ok(()), |refusal| Err(mlua::Error::runtime(refusal.0)))

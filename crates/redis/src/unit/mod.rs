@@ -2,7 +2,7 @@
 
 mod direct;
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -12,6 +12,7 @@ use crate::command::{self, Command, Wait};
 use crate::draft::{Draft, KeyState};
 use crate::limits::{Size, WORD_BYTES};
 use crate::map::MapError;
+use crate::memory::Claim;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::request::Request;
@@ -42,12 +43,18 @@ pub(crate) fn free(units: Vec<Arc<Unit>>) {
 /// The replies to the tasks of a unit; `None` if a watched key has changed.
 pub(crate) type UnitResult = Result<Option<Vec<Reply>>, MapError>;
 
+pub(crate) fn reply_bytes(results: &[UnitResult]) -> usize {
+    results.iter().flatten().flatten().flatten().map(Reply::bytes).sum()
+}
+
 /// A command, a script or a transaction of one client, with the keys that it has watched.
 pub(crate) struct Unit {
     pub(crate) tasks: Vec<Task>,
     pub(crate) watched: Vec<(Bytes, KeyState)>,
     /// Whether its one task writes a receipt if it pops something. The name of that is then a second reply.
     pub(crate) needs_receipt: bool,
+    /// Where its memory is counted. What the server runs in bounded steps has none.
+    pub(crate) claim: OnceLock<Arc<Claim>>,
 }
 
 pub(crate) enum Task {
@@ -105,7 +112,22 @@ pub(crate) fn write_receipt(draft: &mut Draft, undo: &[Bytes]) -> Option<Reply> 
 
 impl Unit {
     pub(crate) fn of(task: Task) -> Self {
-        Self { tasks: vec![task], watched: Vec::new(), needs_receipt: false }
+        Self { tasks: vec![task], watched: Vec::new(), needs_receipt: false, claim: OnceLock::new() }
+    }
+
+    pub(crate) fn charged_to(self, claim: &Arc<Claim>) -> Self {
+        Self { claim: Arc::clone(claim).into(), ..self }
+    }
+
+    /// Call this before it waits for others, which may wait for memory.
+    pub(crate) fn release_memory(&self) {
+        self.claim.get().inspect(|claim| claim.release());
+    }
+
+    pub(crate) async fn wait_for_memory(&self, bytes: usize) -> Result<(), MapError> {
+        let claim = self.claim.get().expect("only a unit with a claim lacks memory");
+        // Boxed, so that the future of other units is small.
+        Box::pin(claim.wait_for(bytes)).await.map_err(MapError::Refused)
     }
 
     /// The request must be a command on keys.
@@ -195,6 +217,13 @@ impl Unit {
     pub(crate) fn size(&self) -> Size {
         let words = self.steps().map(|step| step.words.len()).sum::<usize>();
         Size::of(self.keys().count(), self.bytes() + words * WORD_BYTES)
+    }
+
+    /// The memory for its arguments, as the limit of requests counts it.
+    pub(crate) fn request_bytes(&self) -> usize {
+        let of_scripts = self.scripts().map(|call| call.keys.len() + call.arguments.len());
+        self.bytes()
+            + WORD_BYTES * self.steps().map(|step| 1 + step.words.len()).chain(of_scripts).sum::<usize>()
     }
 
     /// About how many rows it reads.

@@ -13,6 +13,7 @@ use super::kind::{Forms, HEADER_BYTES, Layout, Type, parse_header};
 use super::rows::{Encoded, Rows, Stored};
 use super::{SMALL_BYTES_MAX, SMALL_LEN_MAX};
 use crate::codec::{LENGTH_BYTES, put_bytes, take_bytes};
+use crate::memory::meter;
 use crate::refusal::{Refusal, WRONG_TYPE};
 
 pub(crate) struct List {
@@ -110,6 +111,7 @@ impl List {
     pub(crate) fn insert(&mut self, index: usize, item: Bytes) {
         match &mut self.form {
             Form::Small(items) => items.insert(index, item),
+            Form::Large(_) if meter::is_short() => {}
             Form::Large(runs) => runs.insert(index, item),
         }
         self.changed();
