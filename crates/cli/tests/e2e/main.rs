@@ -44,6 +44,7 @@ mod identity;
 mod large_values;
 mod lives;
 mod members;
+mod memory;
 mod neighbors;
 mod partitions;
 mod plain_http;
