@@ -60,7 +60,7 @@ class Home {
     const ownIf = (/** @type {boolean} */ isOwn) => (isOwn ? "own" : "foreign");
     const hasOtherName = name !== "" && this.#mark.name !== "" && name !== this.#mark.name;
     const isGiven = this.#given.has(server);
-    if (!this.isCertain) return ownIf(isGiven || (identity === ABSENT && !hasOtherName));
+    if (!this.isCertain) return ownIf(isGiven);
     if (hasOtherName) return "foreign";
     // If it has an identity now, the cluster was upgraded.
     if (this.#mark.identity === ABSENT) return ownIf(identity === ABSENT || this.#familiar.has(server) || (identity === UNKNOWN && isGiven));
@@ -87,7 +87,9 @@ class Home {
     const own = round.filter((seen) => this.#verdict(seen) === "own");
     const others = round.filter((seen) => this.isCandidate(seen));
     const marks = others.map(({ mark }) => mark);
-    if (own.some(({ hasLeader }) => hasLeader)) {
+    // With most of its members, a cluster without a leader is only in an election.
+    const responding = own.filter(({ server, members }) => members.includes(server)).length;
+    if (2 * responding > Math.max(0, ...own.map(({ members }) => members.length)) || own.some(({ hasLeader }) => hasLeader)) {
       this.#neighbors = marks;
       return undefined;
     }

@@ -67,7 +67,7 @@ class Home:
         has_other_name = len({self.mark.name, seen.mark.name} - {""}) > 1
         is_given = seen.server in self._given
         if ours == UNKNOWN:
-            is_own = is_given or (theirs == ABSENT and not has_other_name)
+            is_own = is_given
         elif has_other_name:
             is_own = False
         elif ours == ABSENT:
@@ -97,7 +97,10 @@ class Home:
         own = [seen for seen in sightings if self._verdict(seen) is Verdict.OWN]
         others = [seen for seen in sightings if self.is_candidate(seen)]
         marks = [seen.mark for seen in others]
-        if any(seen.has_leader for seen in own):
+        # With most of its members, a cluster without a leader is only in an election.
+        responding = sum(seen.server in seen.members for seen in own)
+        members = max((len(seen.members) for seen in own), default=0)
+        if 2 * responding > members or any(seen.has_leader for seen in own):
             self._neighbors = marks
             return None
         found = [mark for mark in marks if 2 * marks.count(mark) > len(self._given)]

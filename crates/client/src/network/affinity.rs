@@ -59,7 +59,6 @@ impl Affinity {
             // The cluster was upgraded.
             (Absent, Known(_)) => is_familiar,
             (Absent, Unknown) => is_familiar || self.is_given(server),
-            (Unknown, Absent) => self.is_given(server) || !self.mark.has_other_name(mark),
             (Unknown, _) => self.is_given(server),
         };
         if is_own { Verdict::Own } else { Verdict::Foreign }
@@ -83,7 +82,10 @@ impl Affinity {
         let with = |verdict| round.iter().filter(|seen| self.verdict(seen) == verdict).collect::<Vec<_>>();
         let (own, mut others) = (with(Verdict::Own), with(Verdict::Foreign));
         others.retain(|seen| self.is_given(&seen.server) && seen.mark.is_certain());
-        if own.iter().any(|seen| seen.has_leader) {
+        // With most of its members, a cluster without a leader is only in an election.
+        let responding = own.iter().filter(|seen| seen.members.contains(&seen.server)).count();
+        let members = own.iter().map(|seen| seen.members.len()).max().unwrap_or_default();
+        if 2 * responding > members || own.iter().any(|seen| seen.has_leader) {
             self.neighbors = others.iter().map(|seen| seen.mark.clone()).collect();
             return None;
         }

@@ -14,8 +14,9 @@ pub(super) const MEMBERS: &str = "raftmap.v1.Cluster/Members";
 /// These calls must also work on a server without data.
 const DIAGNOSES: [&str; 2] = ["raftmap.v1.Cluster/Status", "raftmap.v1.Console/Overview"];
 
-/// How long [`MEMBERS`] waits for the confirmation that the cluster has no identity.
-const CONFIRM_TIMEOUT: Duration = Duration::from_millis(200);
+/// How long [`MEMBERS`] waits for the confirmation that the cluster has no identity. It must be enough for
+/// distant servers: their clients ask again and again until they know.
+const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
 
 pub(super) struct ClusterCheck<N> {
     node: Arc<N>,
