@@ -39,6 +39,7 @@ pub(crate) async fn list(
     if request.linearizable {
         call.latest_records().await?;
     }
+    call.shared.node.status_with_addresses().await?;
     let mut members = all(&call.shared).await?;
     if let Kind::Port { listen, .. } = &call.shared.kind {
         let own = call.shared.node.identity().node().0;
@@ -63,7 +64,11 @@ pub(crate) async fn all(shared: &Shared) -> Result<Vec<Member>, Error> {
     let mut members = Vec::new();
     for id in status.membership.all() {
         let address = shared.node.addresses_of(id).map(|known| known.peer_address).unwrap_or_default();
-        let published_urls = field(&records, id, CLIENT_URLS);
+        let published_urls = if shared.node.may_lead_to_original(id) {
+            String::new()
+        } else {
+            field(&records, id, CLIENT_URLS)
+        };
         let (name, peer_urls, client_urls) = match &shared.kind {
             Kind::Port { urls, .. } => {
                 let mut urls = urls.lock().unwrap_or_else(PoisonError::into_inner);

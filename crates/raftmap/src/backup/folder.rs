@@ -52,8 +52,13 @@ pub(crate) struct BackupFolder {
 }
 
 impl BackupFolder {
-    pub(crate) fn new(path: PathBuf, identity: &Identity) -> Self {
-        Self { path, suffix: format!("-server-{}-{:016x}.backup", identity.node(), identity.incarnation()) }
+    /// A server at a new `peer_address` may be a copy, and must not delete the backups of its original.
+    pub(crate) fn new(path: PathBuf, identity: &Identity, peer_address: Option<&str>) -> Self {
+        let moved_to =
+            peer_address.filter(|given| identity.own().is_none_or(|own| own.peer_address != *given));
+        let owner = identity.incarnation()
+            ^ moved_to.map_or(0, |address| xxhash_rust::xxh3::xxh3_64(address.as_bytes()));
+        Self { path, suffix: format!("-server-{}-{owner:016x}.backup", identity.node()) }
     }
 
     /// The files whose names end like this, in the order in which they were written.

@@ -40,7 +40,11 @@ impl Node {
     #[doc(hidden)]
     pub async fn back_up_regularly(&self, schedule: &BackupSchedule) -> Infallible {
         let (folder, failures) = (
-            BackupFolder::new(schedule.folder.clone(), self.identity()),
+            BackupFolder::new(
+                schedule.folder.clone(),
+                self.identity(),
+                self.shared.addresses.given_peer_address(),
+            ),
             counter!("raftmap_backups_failed_total"),
         );
         failures.increment(0);

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use raftmap_log::{FENCED_FILE, Identity, RealDisk, fence};
-use raftmap_raft::NodeId;
+use raftmap_raft::{LogIndex, NodeId};
 use raftmap_replica::copies::{CopyStart, Report, Standing, decide_start};
 use raftmap_replica::{Event, ReplicaStatus, StopKind};
 use raftmap_state::LEVEL_OF_IDENTITY;
@@ -24,6 +24,8 @@ use crate::runtime::{Failstop, Inbox, NodeStop};
 /// How long a member that does not respond delays a start, and a start on a copy.
 const OBJECTION_TIME: Duration = Duration::from_millis(250);
 const OBJECTION_TIME_OF_COPY: Duration = Duration::from_secs(1);
+/// After this time, a server in a working majority counts as the original, whatever a single server says.
+const ESTABLISHED_AFTER: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const LOG_EVERY: Duration = Duration::from_secs(30);
@@ -33,6 +35,7 @@ pub(super) struct CopyGuard {
     data_dir: PathBuf,
     origin: Origin,
     identity: Identity,
+    is_new: bool,
     as_copy: Option<Standing>,
     presence: Arc<Presence>,
     contacts: Contacts,
@@ -46,6 +49,7 @@ impl CopyGuard {
             data_dir,
             origin,
             identity: shared.identity.clone(),
+            is_new: shared.last_at_start == LogIndex(0),
             as_copy: shared.as_copy,
             presence: shared.addresses.presence(),
             contacts: shared.peers.contacts(),
@@ -65,19 +69,47 @@ impl CopyGuard {
         };
         tokio::select! {
             biased;
-            reason = self.presence.found_twin() => self.stop_as_twin(reason).await,
+            reason = self.found_twin() => self.stop_as_twin(&reason).await,
             () = self.contacts.stopped() => {}
             () = start => {}
+        }
+    }
+
+    /// Waits until this process has to stop as a twin. A server that was cut off from it may have admitted its copy
+    /// instead, and must not stop the original.
+    async fn found_twin(&self) -> String {
+        let began = Instant::now();
+        loop {
+            let reason = self.presence.found_twin().await;
+            let has_leader = |status: ReplicaStatus| status.raft.leader.is_some();
+            if began.elapsed() < ESTABLISHED_AFTER || !self.inbox.status().await.is_ok_and(has_leader) {
+                return reason;
+            }
         }
     }
 
     /// `None` if the node has stopped.
     async fn wait_until_safe(&self) -> Option<()> {
         let (began, mut logged) = (Instant::now(), (String::new(), Instant::now()));
-        // The record is read each time, because the operator may delete it.
-        while let Some(is_copy) = self.with_origin(Origin::is_copy).await? {
-            let patience = if is_copy { OBJECTION_TIME_OF_COPY } else { OBJECTION_TIME };
-            let mut obstacle = self.contacts.introduce(patience).await;
+        // A new server has no original.
+        if self.is_new && self.with_origin(Origin::is_copy).await? != Some(true) {
+            return Some(());
+        }
+        // By its second answer, the replica has passed on the addresses in its state.
+        drop(self.inbox.status().await);
+        drop(self.inbox.status().await);
+        loop {
+            // The record is read each time, because the operator may delete it.
+            let is_copy = self.with_origin(Origin::is_copy).await? == Some(true);
+            // In place of etcd, a member gives clients its own URLs, so a copy of the only one misleads nobody.
+            let mut obstacle = match self.contacts.addresses().is_empty() && !self.identity.has_etcd_trust() {
+                true => self.contacts.look_at_own_address().await,
+                false => {
+                    self.contacts
+                        .introduce(if is_copy { OBJECTION_TIME_OF_COPY } else { OBJECTION_TIME })
+                        .await
+                }
+            };
             if obstacle.is_none() && is_copy {
                 obstacle = self.start_copy(&self.inbox.status().await.ok()?).await.err();
             }

@@ -111,6 +111,14 @@ impl Node {
         Some(ServerAddresses { client_address, ..known })
     }
 
+    /// Whether what a member has published may lead to the original of this cluster, of which this server is a copy.
+    #[doc(hidden)]
+    pub fn may_lead_to_original(&self, id: NodeId) -> bool {
+        let (presence, known) = (self.shared.addresses.presence(), self.shared.addresses.of(id));
+        let has_left = known.is_some_and(|known| presence.routes().has_left(id, &known.peer_address));
+        has_left || presence.obstacle().is_some()
+    }
+
     /// The connections to the other servers.
     #[doc(hidden)]
     pub fn peers(&self) -> Vec<PeerStatus> {

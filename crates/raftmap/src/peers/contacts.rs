@@ -6,13 +6,15 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raftmap_raft::NodeId;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::dialer::greet;
 use super::grpc::Rpc;
 use super::joining::ask_for_cluster;
 use super::net::Net;
-use super::session::HandshakeError;
+use super::session::FirstFrame;
+use super::twins;
 use crate::reach;
 
 /// The other servers.
@@ -25,15 +27,26 @@ impl Contacts {
         peers.iter().flat_map(|(id, peer)| self.0.addresses(peer).into_iter().map(|it| (*id, it))).collect()
     }
 
-    /// Introduces this process to all servers, since only some may reach its original. Returns an objection, if one
-    /// arrives `within` this time. A later proof of a twin still takes effect.
+    /// Introduces this process to all servers, since only some may reach its original. Returns an objection. Only
+    /// servers that greet `within` this time are waited for, but a later proof of a twin still takes effect.
     pub(crate) async fn introduce(&self, within: Duration) -> Option<String> {
-        let calls = self.addresses().into_iter().map(|(id, address)| {
-            let net = Arc::clone(&self.0);
-            let call = async move { net.stop.run_until_cancelled(objection(&net, id, &address)).await? };
-            timeout(within, self.0.tasks.spawn(call))
+        let calls = self.addresses().into_iter().map(|(id, address)| async move {
+            let (net, (greeted, greeting)) = (Arc::clone(&self.0), oneshot::channel());
+            let call = self.0.tasks.spawn(async move {
+                let call = timeout(2 * net.limits.handshake_timeout, objection(&net, id, &address, greeted));
+                net.stop.run_until_cancelled(call).await?.ok()?
+            });
+            timeout(within, greeting).await.ok()?.ok()?;
+            call.await.ok()?
         });
-        join_all(calls).await.into_iter().find_map(|answer| answer.ok()?.ok()?)
+        join_all(calls).await.into_iter().flatten().next()
+    }
+
+    /// Like [`Self::introduce`], for the only server of a cluster.
+    pub(crate) async fn look_at_own_address(&self) -> Option<String> {
+        let rival = twins::check_own(&self.0).await.err()?;
+        self.0.presence.refused(&rival);
+        Some(rival.reason)
     }
 
     /// Asks the server at `address` to describe its cluster.
@@ -57,13 +70,11 @@ impl Contacts {
     }
 }
 
-async fn objection(net: &Net, id: NodeId, address: &str) -> Option<String> {
-    let call = async {
-        let socket = reach::connect(address, 0).await.ok()?;
-        greet(net, socket, address, Rpc::Introduce, net.hello(id)).await.err()
-    };
-    match timeout(net.limits.handshake_timeout, call).await.ok()?? {
-        HandshakeError::Rival(rival) => Some(rival.reason),
-        _ => None,
-    }
+async fn objection(net: &Net, id: NodeId, address: &str, greeted: oneshot::Sender<()>) -> Option<String> {
+    let socket = reach::connect(address, 0).await.ok()?;
+    let mut call = greet(net, socket, address, Rpc::Introduce, net.hello(id)).await.ok()?;
+    let _late = greeted.send(());
+    let FirstFrame::Rival(rival) = net.read_first_frame(&mut call.reader).await.ok()? else { return None };
+    net.presence.refused(&rival);
+    Some(rival.reason)
 }

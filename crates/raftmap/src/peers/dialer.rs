@@ -144,9 +144,7 @@ pub(super) async fn greet(
         Err(CallError::Rejected(writer, reason)) => Err(net.refuse(connection, *writer, reason).await),
         Err(CallError::RefusedBy(refusal)) => Err(HandshakeError::RefusedBy { by: Some(id), refusal }),
         Err(CallError::Rival(rival)) => {
-            if rival.is_proven {
-                let _already = net.presence.twin.set(rival.reason.clone());
-            }
+            net.presence.refused(&rival);
             Err(HandshakeError::Rival(rival))
         }
         Err(CallError::Broken(error)) => {

@@ -28,7 +28,7 @@ pub(super) enum Rpc {
     Snapshot,
     /// A [link](super::links). Its frames are no messages of protobuf.
     Link,
-    /// Only hellos: whether the called server admits this process.
+    /// Whether the called server admits this process. An objection follows its hello.
     Introduce,
     /// Only hellos: which process runs at an address.
     Identify,

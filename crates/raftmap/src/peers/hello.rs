@@ -195,7 +195,8 @@ impl Hello {
         if self.cluster_id != ours.cluster_id {
             return Err(PeerRejected::OtherCluster { node, theirs: self.cluster_id, ours: ours.cluster_id });
         }
-        if node == own {
+        let asks_itself = self.asks_for_itself() || direction == Direction::Dialed(own);
+        if node == own && !asks_itself {
             return Err(PeerRejected::OwnId(node));
         }
         if let Direction::Dialed(dialed) = direction
@@ -207,6 +208,11 @@ impl Hello {
             return Err(PeerRejected::WrongAddress { node, meant: self.peer_id, ours: own });
         }
         Ok(())
+    }
+
+    /// Whether the sender asks who runs at its own address.
+    pub(super) fn asks_for_itself(&self) -> bool {
+        self.claimant == self.process && self.process != ProcessId::default()
     }
 
     pub(super) fn into_wire(self) -> peer::Hello {

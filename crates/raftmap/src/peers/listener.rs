@@ -16,7 +16,7 @@ use super::net::Net;
 use super::security::{Protocol, Secured};
 use super::session::{FirstFrame, HandshakeError, PeerConnection, run_session};
 use super::snapshots;
-use super::stream_end::{CLOSE_TIMEOUT, Status};
+use super::stream_end::CLOSE_TIMEOUT;
 use super::wire::Frame;
 use super::{joining, links, meters, twins};
 use crate::listen;
@@ -43,16 +43,16 @@ async fn serve_connection<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, socket: TcpS
     drop(permit);
     let error = match result {
         Ok(connected) => {
-            net.pending_handshakes.forget(address.ip());
-            let peer = net.peer_or_new(connected.hello.member.node_id);
+            if !matches!(connected.rpc, Rpc::Introduce | Rpc::Identify) {
+                net.pending_handshakes.forget(address.ip());
+            }
+            let id = connected.hello.member.node_id;
             match connected.rpc {
-                Rpc::Stream => drop(run_session(&net, &*sink, &peer, connected).await),
-                Rpc::Snapshot => snapshots::serve(&net, &peer, connected).await,
+                Rpc::Stream => drop(run_session(&net, &*sink, &net.peer_or_new(id), connected).await),
+                Rpc::Snapshot => snapshots::serve(&net, &net.peer_or_new(id), connected).await,
                 Rpc::Link => links::accept(&net, connected),
                 Rpc::Introduce | Rpc::Identify => {
-                    let PeerConnection { connection, mut writer, .. } = connected;
-                    let _ = writer.end(Status::Ok).await;
-                    connection.finish(CLOSE_TIMEOUT).await;
+                    net.stop.run_until_cancelled(twins::answer(&net, connected)).await;
                 }
             }
             return;
@@ -136,11 +136,7 @@ async fn accept_call(
 /// Waits until the call may proceed.
 async fn admit(net: &Net, hello: &Hello, rpc: Rpc) -> Result<(), Rival> {
     match rpc {
-        Rpc::Identify => {
-            twins::log_claimant(net, hello);
-            Ok(())
-        }
-        Rpc::Introduce => twins::check(net, hello).await,
+        Rpc::Identify | Rpc::Introduce => Ok(()),
         Rpc::Stream | Rpc::Snapshot | Rpc::Link => {
             net.presence.admitted().await;
             twins::check(net, hello).await

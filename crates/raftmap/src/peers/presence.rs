@@ -3,8 +3,9 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use raftmap_replica::copies::{ProcessId, Routes};
-use tokio::sync::SetOnce;
+use tokio::sync::{SetOnce, watch};
 
+use super::hello::Rival;
 use crate::random::random_u64;
 
 /// Which process this is, where it looks for the others, and whether it takes part.
@@ -16,7 +17,7 @@ pub(crate) struct Presence {
     /// What it waits for meanwhile.
     obstacle: Mutex<String>,
     /// Set to the reason when a server has found that the original of this one is running.
-    pub(super) twin: SetOnce<String>,
+    twin: watch::Sender<Option<String>>,
 }
 
 impl Presence {
@@ -28,7 +29,7 @@ impl Presence {
             obstacle,
             routes: Mutex::new(routes),
             taking_part: SetOnce::new(),
-            twin: SetOnce::new(),
+            twin: watch::Sender::new(None),
         }
     }
 
@@ -56,8 +57,16 @@ impl Presence {
         obstacle.clone_into(&mut self.obstacle.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Waits until this process turns out to be a twin, and returns the reason.
-    pub(crate) async fn found_twin(&self) -> &str {
-        self.twin.wait().await
+    /// Waits until a server takes this process for a twin, and returns the reason.
+    pub(crate) async fn found_twin(&self) -> String {
+        drop(self.twin.subscribe().wait_for(Option::is_some).await);
+        self.twin.send_replace(None).unwrap_or_default()
+    }
+
+    /// Takes note of an objection to this process.
+    pub(super) fn refused(&self, rival: &Rival) {
+        if rival.is_proven {
+            self.twin.send_replace(Some(rival.reason.clone()));
+        }
     }
 }

@@ -125,7 +125,11 @@ impl Net {
         rpc: Rpc,
     ) -> Result<(), String> {
         let id = hello.member.node_id;
-        let peer = self.check(hello, proof, Direction::Accepted).and_then(|()| self.caller(id));
+        self.check(hello, proof, Direction::Accepted).map_err(|rejected| rejected.to_string())?;
+        if id == self.member.node_id && rpc == Rpc::Identify {
+            return self.security.check_holder(trust, source, &self.own_address()).await;
+        }
+        let peer = if id == self.member.node_id { Err(PeerRejected::OwnId(id)) } else { self.caller(id) };
         let known_address = peer.map_err(|rejected| rejected.to_string())?.address();
         if matches!(rpc, Rpc::Snapshot | Rpc::Link) && known_address.is_none() {
             return Err(PeerRejected::Unknown(id).to_string());

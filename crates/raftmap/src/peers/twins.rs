@@ -2,14 +2,19 @@
 
 use std::time::Duration;
 
+use futures::future::select_ok;
+use raftmap_raft::NodeId;
 use raftmap_replica::copies::{Admission, AtAddress, admit};
+use tokio::net::TcpStream;
 use tokio::time::timeout;
 
 use super::dialer::greet;
 use super::grpc::Rpc;
 use super::hello::{Hello, Rival};
 use super::net::Net;
-use super::peer::Peer;
+use super::session::PeerConnection;
+use super::stream_end::{CLOSE_TIMEOUT, Status};
+use super::wire::Frame;
 use crate::reach;
 
 /// A server that has moved waits this long if its old address drops packets.
@@ -24,16 +29,30 @@ pub(super) async fn check(net: &Net, hello: &Hello) -> Result<(), Rival> {
     }
     let address = net.current_address(&peer);
     let found = match &address {
-        Some(address) => identify(net, &peer, address, hello).await,
+        Some(address) => identify(net, address, hello, peer.connected_process().is_some()).await,
         None => AtAddress::Nobody,
     };
+    explain(admit(newcomer, peer.connected_process(), found), id, address)?;
+    peer.admit(newcomer);
+    net.presence.routes().announced(id, &hello.peer_address);
+    Ok(())
+}
+
+/// Looks for the original of this process, if no other server can. Only a proof counts: the address may lead through a
+/// proxy that is not ready.
+pub(super) async fn check_own(net: &Net) -> Result<(), Rival> {
+    let (id, address) = (net.member.node_id, net.own_address());
+    let found = identify(net, &address, &net.hello(id), false).await;
+    match admit(net.presence.process, None, found) {
+        Admission::Twin => explain(Admission::Twin, id, Some(address)),
+        Admission::Admit | Admission::Wait => Ok(()),
+    }
+}
+
+fn explain(admission: Admission, id: NodeId, address: Option<String>) -> Result<(), Rival> {
     let at = address.map_or_else(String::new, |address| format!(" at {address}"));
-    match admit(newcomer, peer.connected_process(), found) {
-        Admission::Admit => {
-            peer.admit(newcomer);
-            net.presence.routes().announced(id, &hello.peer_address);
-            Ok(())
-        }
+    match admission {
+        Admission::Admit => Ok(()),
         Admission::Wait => Err(Rival {
             reason: format!(
                 "another process of server {id} may still be running{at}: the new one could be a copy, and waits until \
@@ -51,14 +70,19 @@ pub(super) async fn check(net: &Net, hello: &Hello) -> Result<(), Rival> {
 }
 
 /// Asks who runs at the address of the member that `claimant` claims to be.
-async fn identify(net: &Net, peer: &Peer, address: &str, claimant: &Hello) -> AtAddress {
+async fn identify(net: &Net, address: &str, claimant: &Hello, is_connected: bool) -> AtAddress {
     // The claimant's own handshake must not time out meanwhile.
     let patience = net.limits.handshake_timeout / 2;
-    let connect_timeout = if peer.connected_process().is_some() { patience / 2 } else { CONNECT_TIMEOUT };
-    let Ok(Ok(socket)) = timeout(connect_timeout, reach::connect(address, 0)).await else {
+    let connect = async {
+        let all =
+            timeout(patience / 2, reach::resolve(address)).await.ok()?.ok().filter(|all| !all.is_empty())?;
+        let any = select_ok(all.into_iter().map(|at| Box::pin(TcpStream::connect(at))));
+        Some(timeout(if is_connected { patience / 2 } else { CONNECT_TIMEOUT }, any).await.ok()?.ok()?.0)
+    };
+    let Some(socket) = connect.await else {
         return AtAddress::Nobody;
     };
-    let question = Hello { claimant: claimant.process, ..net.hello(peer.id) };
+    let question = Hello { claimant: claimant.process, ..net.hello(claimant.member.node_id) };
     let Ok(answer) = timeout(patience, greet(net, socket, address, Rpc::Identify, question)).await else {
         return AtAddress::Silent;
     };
@@ -69,12 +93,24 @@ async fn identify(net: &Net, peer: &Peer, address: &str, claimant: &Hello) -> At
     }
 }
 
-/// Tells the operator of the original about its twin. `question` has asked who runs here.
-pub(super) fn log_claimant(net: &Net, question: &Hello) {
-    if question.claimant != net.presence.process && net.presence.taking_part.initialized() {
-        tracing::warn!(
-            refused_by = %question.member.node_id,
-            "a second process claims to be this server: is a copy of this data directory running?"
-        );
+/// Completes a call of [`Rpc::Introduce`] or [`Rpc::Identify`], after the hellos.
+pub(super) async fn answer(
+    net: &Net,
+    PeerConnection { rpc, hello, address, connection, mut writer, .. }: PeerConnection,
+) {
+    let warn = |message: &str| {
+        if net.pending_handshakes.log_failure(address.ip(), message).is_some() {
+            tracing::warn!(caller = %hello.member.node_id, %address, "{message}");
+        }
+    };
+    if rpc == Rpc::Introduce {
+        if let Err(rival) = check(net, &hello).await {
+            warn(&rival.reason);
+            return net.end_with(connection, writer, Frame::Rival(rival), hello.level).await;
+        }
+    } else if hello.claimant != net.presence.process && net.presence.taking_part.initialized() {
+        warn("a second process claims to be this server: is a copy of this data directory running?");
     }
+    let _ = writer.end(Status::Ok).await;
+    connection.finish(CLOSE_TIMEOUT).await;
 }

@@ -88,6 +88,21 @@ impl Startup {
         // A replacement at another address has joined later, and is not in the list.
         let has_joined = identity.founding_members().iter().all(|member| member.node != own);
         let has_replaced = has_its_address || (has_joined && listed.is_some() && self.listed(own).is_none());
+        // With such a list it cannot know that it has moved, and would dial the old addresses, too.
+        let is_known =
+            |member: &ServerAddresses| identity.addresses().any(|it| is_at(it, &member.peer_address));
+        if self.id != Some(own)
+            && self.listed(own).is_none()
+            && listed.is_some()
+            && has_joined
+            && !self.members.iter().any(is_known)
+        {
+            return Err(OpenFailure::Setting(format!(
+                "the data directory belongs to server {own}: at new addresses, use that ID in {} and {}",
+                self.name("id"),
+                self.name("members")
+            )));
+        }
         match self.id.filter(|id| *id != own && !has_replaced) {
             Some(id) => Err(OpenFailure::Setting(format!(
                 "{} is {id}, but the data directory belongs to server {own}",

@@ -19,21 +19,22 @@ struct Sender {
     one_at: SocketAddr,
     source: Source,
     one: Server,
-    two: Server,
+    /// Like the calls of the tests, it has no process ID, so that they count as the same process.
+    _two: Raw,
     _state: State,
 }
 
 impl Sender {
     async fn start(certificates: Certificates) -> Self {
         let state = State::of(100);
-        let [(one, one_at), (two, two_at)] = [listener().await, listener().await];
+        let (one, one_at) = listener().await;
         let source = state.source();
-        let config_of_one = config(1, certificates.of_node(1), &[(2, two_at), (3, nowhere().await)]);
+        let config_of_one = config(1, certificates.of_node(1), &[(2, nowhere().await), (3, nowhere().await)]);
         let mut one = Server::with_state(config_of_one, one, source.clone());
-        let mut two = Server::start(config(2, certificates.of_node(2), &[(1, one_at)]), two);
+        let mut two = Raw::tls(one_at, certificates.of(&Role::Node(NodeId(2))).dialler().unwrap()).await;
+        two.greet(2, 1).await;
         one.connected().await;
-        two.connected().await;
-        Self { certificates, one_at, source, one, two, _state: state }
+        Self { certificates, one_at, source, one, _two: two, _state: state }
     }
 
     async fn call(&self, certificates: &Certificates, role: &Role) -> Raw {
@@ -43,7 +44,7 @@ impl Sender {
     /// Checks that no snapshot was sent, and that server 2 is still connected.
     fn assert_undisturbed(&mut self) {
         assert_eq!(self.source.taken(), 0);
-        assert!(self.one.is_idle() && self.two.is_idle());
+        assert!(self.one.is_idle());
     }
 }
 

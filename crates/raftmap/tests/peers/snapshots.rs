@@ -202,7 +202,7 @@ async fn a_flipped_bit_is_detected_and_the_copy_starts_again() {
     let logs = Logs::capture();
     let state = State::of(2000);
     let world = World::plaintext(&state, |_| {}).await;
-    world.tap.change(|plan| plan.flip = Some((1, 300_000)));
+    world.tap.change(|plan| plan.flip = Some((world.tap.connections() + 1, 300_000)));
     let header = world.fetched(state.index()).await.unwrap();
     world.expect(&header, &state);
     assert_eq!(world.source.taken(), 2);

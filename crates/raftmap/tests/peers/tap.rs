@@ -25,7 +25,7 @@ pub(crate) struct Plan {
     pub(crate) to: SocketAddr,
     /// A connection is closed after this many bytes.
     pub(crate) cut_at: Option<u64>,
-    /// On this many of the next connections, a bit is flipped in the byte at this position.
+    /// On this many of the first connections, a bit is flipped in the byte at this position.
     pub(crate) flip: Option<(u64, u64)>,
     /// At most this many bytes are forwarded, over all connections.
     pub(crate) hold_at: Option<u64>,

@@ -87,6 +87,29 @@ fn a_twin_exits_and_stays_out_until_the_operator_makes_it_the_member() {
 }
 
 #[test]
+fn a_copy_of_the_only_server_neither_takes_its_address_nor_deletes_its_backups() {
+    let mut shop = Shop::start(1);
+    shop.run("raftmap put order paid").text();
+    shop.kill(1);
+    shop.run("cp -a data-1 copy-1; cp -a data-1 copy-2").text();
+    let (schedule, [peer, client]) = ("--backup-dir backups --backups-kept 1", new_addresses());
+    let has_backups = |shop: &Shop, count| {
+        shop.run(&format!("[ $(ls backups/*.backup | wc -l) = {count} ]")).code == Some(0)
+    };
+    shop.spawn(1, &format!("{} {schedule}", shop.serve_line(1)));
+    wait_until("the original has a backup", || has_backups(&shop, 1));
+    shop.wait_for_voters(1);
+    start_copy(&mut shop, 1, &format!("--peer-listen {peer} --client-listen {client}"));
+    assert_eq!(shop.exit_code(COPY + 1), Some(5));
+    shop.logged(COPY + 1, REFUSED);
+
+    start_copy(&mut shop, 2, &format!("--member 1={peer},{client} {schedule} --backup-every 1"));
+    wait_until("the names show two owners", || {
+        shop.run("ls backups/*.backup | sed 's/.*-//' | sort -u | wc -l").out == b"2\n"
+    });
+}
+
+#[test]
 fn a_twin_does_not_displace_a_paused_original() {
     let mut shop = copied_shop();
     shop.signal(1, "STOP");
