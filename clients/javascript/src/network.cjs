@@ -182,7 +182,7 @@ class Network {
     const { response, seen } = await connection.greet(timeoutMs);
     const verdict = home.isLeft ? "foreign" : home.judge(seen);
     if (verdict === "own") this.#servers.adopt(response);
-    // Learned addresses are of no use until the identity is known.
+    // Learned addresses are not used until the identity is known.
     if (!home.isCertain) this.#servers.refreshSoon();
     if (verdict !== "foreign") return;
     connection.retire();

@@ -201,7 +201,7 @@ class Cluster:
             waits = is_led and (self._leader is None or self._leader.aside_until <= now or not self._leader.is_proven)
             self._refresh_at = now + (REFRESH_INTERVAL if waits else RETRY_INTERVAL)
             if home.mark.identity == UNKNOWN:
-                # Learned addresses are of no use until the identity is known.
+                # Learned addresses are not used until the identity is known.
                 self._refresh_at = now
             if self._current.endpoint not in self._servers:
                 self._current = next(iter(self._servers.values()))

@@ -12,7 +12,7 @@ use crate::backups::{raftmap, run, temp_file};
 use crate::support::load::{must_get, must_put};
 use crate::support::until;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const WAIT_MAX: Duration = Duration::from_secs(60);
 
 struct Server {
     process: Child,
@@ -75,7 +75,7 @@ fn addresses<const N: usize>() -> [String; N] {
 }
 
 async fn connect(endpoints: &str) -> Client {
-    Client::builder([endpoints], Security::Insecure).timeout(PATIENCE).connect().await.unwrap()
+    Client::builder([endpoints], Security::Insecure).timeout(WAIT_MAX).connect().await.unwrap()
 }
 
 async fn command(endpoints: &str, arguments: &[&str]) -> String {
@@ -124,7 +124,7 @@ async fn in_a_restored_or_new_cluster_calls_continue_mirrors_start_again_and_loc
     let mut server = Server::alone(NEW, &address, &address).await;
     let client = connect(&address).await;
     must_put(&client, "key/saved", "1").await;
-    let mut lock = client.lock("lock").ttl(10 * PATIENCE).acquire().await.unwrap();
+    let mut lock = client.lock("lock").ttl(10 * WAIT_MAX).acquire().await.unwrap();
     let mirror = client.mirror("key/").await.unwrap();
     let mut identities = vec![client.cluster_identity().await.unwrap().unwrap()];
 
@@ -140,12 +140,12 @@ async fn in_a_restored_or_new_cluster_calls_continue_mirrors_start_again_and_loc
         server = Server::alone(setup, &address, &address).await;
 
         client.put("at once", "2").await.unwrap();
-        tokio::time::timeout(PATIENCE, lock.lost()).await.expect("the lock is lost");
+        tokio::time::timeout(WAIT_MAX, lock.lost()).await.expect("the lock is lost");
         assert!(!lock.txn().then(Operation::put("key/guarded", "3")).await.unwrap().succeeded);
         lock.release().await.unwrap();
         assert!(!pinned.put("key/guarded", "3").await.unwrap_err().maybe_applied());
         let key = format!("key/{round}");
-        lock = client.lock(key.clone()).ttl(10 * PATIENCE).acquire().await.unwrap();
+        lock = client.lock(key.clone()).ttl(10 * WAIT_MAX).acquire().await.unwrap();
         until("the mirror has started again", async || mirror.get(&key)).await;
         let present = ["key/saved", "key/0", "key/guarded"].map(|key| mirror.get(key).is_some());
         assert_eq!(present, [setup != NEW, round == 0, false], "round {round}");
@@ -166,15 +166,15 @@ async fn an_address_that_another_cluster_has_taken_is_avoided() {
     }
     drop(servers.pop());
     let [peer] = addresses();
-    let _stranger = Server::start(NEW, "3", &[format!("3={peer},{}", listen[2])], &listen[2]).await;
-    must_put(&connect(&listen[2]).await, "stranger", "1").await;
+    let _foreign = Server::start(NEW, "3", &[format!("3={peer},{}", listen[2])], &listen[2]).await;
+    must_put(&connect(&listen[2]).await, "foreign", "1").await;
     for client in clients.iter().cycle().take(40) {
         must_put(client, "key", "ours").await;
-        assert_eq!(client.get("stranger").stale().await.unwrap(), None);
+        assert_eq!(client.get("foreign").stale().await.unwrap(), None);
     }
     assert_eq!(command(&listen[2], &["count"]).await.trim(), "1");
     for endpoints in [vec![listen[0].clone()], listen.iter().rev().cloned().collect()] {
-        let view = survey::ask(&endpoints, &Security::Insecure, PATIENCE).await;
+        let view = survey::ask(&endpoints, &Security::Insecure, WAIT_MAX).await;
         assert_eq!(view.voters(), (3, 2), "{view:?}");
         assert_eq!(view.members[2].silence.as_deref(), Some("this address leads to another cluster"));
     }

@@ -320,7 +320,7 @@ impl Cluster {
         let round = tokio::spawn(Arc::clone(self).ask_all());
         let _timed_out = tokio::time::timeout(REFRESH_WAIT_MAX, round).await;
         if !self.home().mark().is_certain() {
-            // Learned addresses are of no use until the identity is known.
+            // Learned addresses are not used until the identity is known.
             return REFRESH_PAUSE;
         }
         let are_all_open = self.servers().links.iter().all(|link| link.is_open());

@@ -79,8 +79,8 @@ impl Node {
     /// The status, for a response with client addresses. An ordinary start does not withhold them.
     #[doc(hidden)]
     pub async fn status_with_addresses(&self) -> Result<ReplicaStatus, Failure> {
-        let patience = ADMISSION_TIME.saturating_sub(self.shared.started_at.elapsed());
-        let _still_held = tokio::time::timeout(patience, self.shared.addresses.presence().admitted()).await;
+        let wait_max = ADMISSION_TIME.saturating_sub(self.shared.started_at.elapsed());
+        let _still_held = tokio::time::timeout(wait_max, self.shared.addresses.presence().admitted()).await;
         self.replica_status().await
     }
 

@@ -72,18 +72,18 @@ fn explain(admission: Admission, id: NodeId, address: Option<String>) -> Result<
 /// Asks who runs at the address of the member that `claimant` claims to be.
 async fn identify(net: &Net, address: &str, claimant: &Hello, is_connected: bool) -> AtAddress {
     // The claimant's own handshake must not time out meanwhile.
-    let patience = net.limits.handshake_timeout / 2;
+    let wait_max = net.limits.handshake_timeout / 2;
     let connect = async {
         let all =
-            timeout(patience / 2, reach::resolve(address)).await.ok()?.ok().filter(|all| !all.is_empty())?;
+            timeout(wait_max / 2, reach::resolve(address)).await.ok()?.ok().filter(|all| !all.is_empty())?;
         let any = select_ok(all.into_iter().map(|at| Box::pin(TcpStream::connect(at))));
-        Some(timeout(if is_connected { patience / 2 } else { CONNECT_TIMEOUT }, any).await.ok()?.ok()?.0)
+        Some(timeout(if is_connected { wait_max / 2 } else { CONNECT_TIMEOUT }, any).await.ok()?.ok()?.0)
     };
     let Some(socket) = connect.await else {
         return AtAddress::Nobody;
     };
     let question = Hello { claimant: claimant.process, ..net.hello(claimant.member.node_id) };
-    let Ok(answer) = timeout(patience, greet(net, socket, address, Rpc::Identify, question)).await else {
+    let Ok(answer) = timeout(wait_max, greet(net, socket, address, Rpc::Identify, question)).await else {
         return AtAddress::Silent;
     };
     match answer.ok().map(|answer| answer.hello).filter(|hello| hello.member == claimant.member) {
