@@ -78,7 +78,17 @@ async fn only_a_server_with_little_memory_makes_its_allocator_return_memory_at_o
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: large sizes"]
 async fn a_server_catches_up_in_about_as_much_memory_as_the_others_use() {
-    let mut world = World::start_with(&["--log-mib", "2048"]).await;
+    // By default, the allocator keeps freed memory for a second, so the peak would depend on the speed of the machine.
+    let exact = |_, command: &mut std::process::Command| {
+        command
+            .args(["--log-mib", "2048"])
+            .envs([("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE_DELAY", "0")]);
+    };
+    let mut world = World::create(|_| {}).await;
+    world.start_changed(&world.ids(), exact).await;
+    for id in world.ids() {
+        world.status_when(id, "ready", |status| status.problem.is_empty()).await;
+    }
     let leader = world.agree(&world.ids()).await;
     let [away, other] = world.others(&[leader])[..] else { panic!("three servers") };
     world.stop(away).await.unwrap();
@@ -88,7 +98,7 @@ async fn a_server_catches_up_in_about_as_much_memory_as_the_others_use() {
         client.put_many(entries).timeout(TEST_TIMEOUT).await.unwrap();
     }
     let mark = world.log_mark(away);
-    world.start(away).await.unwrap();
+    world.start_changed(&[away], exact).await;
     for index in (50..=300).step_by(50) {
         world.status_when(away, "further", |status| status.applied_index >= index).await;
     }
