@@ -7,8 +7,9 @@ use std::collections::HashMap;
 use std::fs;
 use std::time::Duration;
 
+use nix::unistd::getsid;
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, kill_process, test_kill_process};
+use rustix::process::{Pid, Signal, getpid, kill_process, test_kill_process};
 
 /// How often to check whether the processes have exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -26,6 +27,21 @@ struct Process {
 impl Processes {
     pub(crate) fn new(pid: Pid) -> Self {
         Self(vec![Process { pid, started: Stat::of(pid).map(|stat| stat.started) }])
+    }
+
+    /// The children of this process, except daemons: those have a session of their own.
+    pub(crate) fn own_children() -> Self {
+        let mut own = children().remove(&getpid()).unwrap_or_default();
+        let session = |pid: Pid| getsid(Some(nix::unistd::Pid::from_raw(pid.as_raw_pid())));
+        own.retain(|child| session(child.pid) == getsid(None));
+        Self(own)
+    }
+
+    /// Adds the orphans that this process has got as a subreaper: its children but the `earlier` ones.
+    pub(crate) fn adopt(&mut self, earlier: &Self) {
+        let mut found = Self::own_children().0;
+        found.retain(|child| !earlier.0.contains(child) && !self.0.contains(child));
+        self.0.append(&mut found);
     }
 
     /// Adds the current descendants. They stay known when their parents exit.
@@ -125,7 +141,7 @@ mod tests {
 
     #[test]
     fn a_process_has_exited_if_another_has_its_pid() {
-        let this = Processes::new(rustix::process::getpid()).0[0];
+        let this = Processes::new(getpid()).0[0];
         assert!(!this.has_exited() && !Process { started: None, ..this }.has_exited());
         assert!(Process { started: this.started.map(|time| time + 1), ..this }.has_exited());
     }

@@ -92,7 +92,11 @@ async fn guard() -> io::Result<()> {
         tokio::select! {
             time_left = messages.read_u64_le() => match time_left {
                 Ok(DONE) => return Ok(()),
-                Ok(time_left) => kill_at = Moment::now() + Duration::from_millis(time_left),
+                Ok(time_left) => {
+                    kill_at = Moment::now() + Duration::from_millis(time_left);
+                    // Once the command has exited, its children cannot be found.
+                    processes.update();
+                }
                 Err(_) => break,
             },
             () = kill_at.wait() => {

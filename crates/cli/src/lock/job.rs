@@ -9,7 +9,7 @@ use std::{env, io};
 use nix::spawn::{PosixSpawnAttr, PosixSpawnFileActions, PosixSpawnFlags, posix_spawnp};
 use nix::sys::signal::{SIGCHLD, SIGPIPE, SigSet};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, kill_process, waitpid};
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, set_child_subreaper, wait};
 use tokio::signal::unix::{self, SignalKind};
 
 use super::signals::Received;
@@ -24,7 +24,9 @@ pub(super) struct Job {
     status: Option<Result<ExitStatus, Errno>>,
     /// As of the last signal.
     processes: Processes,
-    /// Whether all of them must exit before the lock is released.
+    /// The children that this process had before the command, such as the guard.
+    others: Processes,
+    /// Whether all processes of the command must exit before the lock is released.
     must_exit: bool,
 }
 
@@ -34,8 +36,18 @@ impl Job {
         // This comes first: if SIGCHLD was inherited as ignored, the kernel would discard the exit status.
         let child_signals = unix::signal(SignalKind::child())?;
         SigSet::from(SIGCHLD).thread_unblock()?;
+        // A script can die before its children are known. If a sandbox forbids this, only the known ones are awaited.
+        let _is_refused = set_child_subreaper(Some(getpid()));
+        let others = Processes::own_children();
         let pid = spawn(command, token, mask)?;
-        Ok(Self { pid, child_signals, status: None, processes: Processes::new(pid), must_exit: false })
+        Ok(Self {
+            pid,
+            child_signals,
+            status: None,
+            processes: Processes::new(pid),
+            others,
+            must_exit: false,
+        })
     }
 
     /// Waits until the lock may be released, even if this fails. Cancel-safe.
@@ -53,8 +65,10 @@ impl Job {
 
     async fn command_exited(&mut self) -> Result<ExitStatus, Errno> {
         loop {
+            // This also reaps adopted processes.
+            let mut exits = std::iter::from_fn(|| wait(WaitOptions::NOHANG).transpose());
             self.status = self.status.or_else(|| {
-                let exited = waitpid(Some(self.pid), WaitOptions::NOHANG).transpose()?;
+                let exited = exits.find(|exit| !exit.is_ok_and(|(pid, _)| pid != self.pid))?;
                 Some(exited.map(|(_, status)| ExitStatus::from_raw(status.as_raw())))
             });
             match self.status {
@@ -81,6 +95,7 @@ impl Job {
     /// See [`Processes::signal`].
     pub(super) fn signal_all(&mut self, signal: Signal) -> Option<(Pid, Errno)> {
         self.must_exit = true;
+        self.processes.adopt(&self.others);
         self.processes.signal(signal)
     }
 }

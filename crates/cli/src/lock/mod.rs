@@ -51,7 +51,7 @@ const SILENT_WAIT_MAX: Duration = Duration::from_secs(1);
 /// killed as soon as it wakes up. The same happens if `raftmap lock` itself is killed or stopped.
 ///
 /// Signals are passed on to the command, SIGTERM also to all that it started. The exit code is that of the command, or 128 plus the number
-/// of the signal that ended it. To tell it from those of `raftmap lock`, set -E and --error-exit-code.
+/// of the signal that ended it; after a lost lock, 0 becomes 1. To tell it from those of `raftmap lock`, set -E and --error-exit-code.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Lock {
@@ -120,7 +120,8 @@ impl Lock {
             Ok(Outcome { status, is_lost: false }) if status.success() => return Ok(()),
             Ok(Outcome { status, is_lost: false }) => return Err(Failure::Reported(exit::code_of(*status))),
             Ok(Outcome { status, is_lost: true }) => {
-                self.error_exit_code.unwrap_or_else(|| exit::code_of(*status))
+                // A command that handles SIGTERM may exit with 0, although its work is not done.
+                self.error_exit_code.unwrap_or_else(|| exit::code_of(*status).max(1))
             }
             // With `-E 0`, a conflict is not a failure. Print nothing, because cron would mail the output.
             Err(Failure::NotAsExpected(_)) if self.conflict_exit_code == 0 => 0,
@@ -256,7 +257,9 @@ impl Lock {
         guard.finish().await;
         let status = status
             .map_err(|error| Failure::Failed(format!("the command's exit code is unknown: {error}")))?;
-        let is_lost = kill_at.is_some();
+        // The guard kills the command while this process is stopped.
+        let was_killed = status.signal() == Some(Signal::KILL.as_raw());
+        let is_lost = kill_at.is_some() || (was_killed && lock.is_lost());
         if is_lost && !has_warned {
             // This is printed only now, because a blocked standard error must not delay terminating the command.
             note!("raftmap: the command was ended because the lock is lost");

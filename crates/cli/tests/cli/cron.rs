@@ -94,8 +94,8 @@ fn at_terminal(command: &Command, text: &str) -> (Child, pty_process::blocking::
 #[test]
 fn the_command_has_the_terminal_and_ends_with_ctrl_c_a_hangup_or_sigterm() {
     let one = OneServer::start();
-    // The end of its input does not end it.
-    let job = ["--", "bash", "-c", "read line; echo got $line; exec sleep 600"];
+    // The end of its input does not end it. The last program prints, because bash can lose a signal during `exec`.
+    let job = ["--", "bash", "-c", "read line; exec env -v line=\"got $line\" sleep 600"];
     let start = || at_terminal(&lock_with(&one, &[], &job), "got typed");
     let (mut lock, pty) = start();
     (&pty).write_all(b"\x03").unwrap();
@@ -134,6 +134,33 @@ fn a_lost_lock_ends_all_processes_of_a_large_job() {
     one.run("del l").text();
     assert_eq!(wait_exit(&mut lock).code(), Some(137));
     assert_eq!(pids.into_iter().filter(|pid| !is_running(*pid)).count(), 41);
+}
+
+#[test]
+fn the_lock_is_held_until_the_children_of_a_killed_script_have_cleaned_up() {
+    let one = OneServer::start();
+    let [file, ready, held] = ["pid", "ready", "held"].map(|name| one.folder.path().join(name));
+    let raftmap = one.command(["get"]).get_program().to_owned();
+    let script = format!(
+        "(trap '{} get l > {}; exit' TERM; touch {}; for _ in {{1..1200}}; do sleep 0.05; done) & wait",
+        raftmap.display(),
+        held.display(),
+        ready.display()
+    );
+    let (mut lock, script) = start(&one, "600000", &file, ":", &script);
+    wait_until("its child runs", || ready.exists());
+    kill_process(script, Signal::TERM).unwrap();
+    assert_eq!(wait_exit(&mut lock).code(), Some(143));
+    assert!(fs::read_to_string(held).unwrap().contains(&format!("PID {}", lock.id())));
+}
+
+#[test]
+fn a_lost_lock_is_a_failure_even_if_the_command_exits_cleanly() {
+    let one = OneServer::start();
+    let file = one.folder.path().join("pid");
+    let (mut lock, _) = start(&one, "12000", &file, "trap 'exit 0' TERM", "while :; do sleep 0.05; done");
+    one.run("del l").text();
+    assert_eq!(wait_exit(&mut lock).code(), Some(1));
 }
 
 #[test]
