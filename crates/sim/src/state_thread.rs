@@ -40,7 +40,7 @@ impl World {
         let key_to_corrupt = self.row_to_corrupt(id, &entries);
         let was_wrong = self.budget.is_state_wrong(id);
         let is_misapplied = key_to_corrupt.is_none() && self.misapply(id, &mut entries);
-        let outcomes = self.apply(id, &entries, was_wrong && !is_misapplied)?;
+        let mut outcomes = self.apply(id, &entries, was_wrong && !is_misapplied)?;
         let is_wrong = self.budget.is_state_wrong(id);
         let Some(running) = &mut self.server(id).running else { return Ok(()) };
         running.had_wrong_state |= is_wrong;
@@ -53,6 +53,11 @@ impl World {
             self.corrupt_row(id, &key);
         }
         self.check_state(id)?;
+        // As if these results were large.
+        let early = Vec::from_iter(outcomes.extract_if(.., |it| it.index.0 % 8 == 0 && it.result.is_ok()));
+        if !early.is_empty() {
+            self.deliver(id, Event::Answered(early));
+        }
         self.deliver(id, Event::Applied { outcomes, view });
         self.clean(id)?;
         self.scan(id)
