@@ -91,7 +91,8 @@ impl Broker {
         loop {
             match feed.next().await {
                 Fed::Changes(changes) => changes.iter().for_each(|change| self.subscribers().deliver(change)),
-                Fed::Gap => self.subscribers().lose(),
+                Fed::Gap => self.subscribers().lose(|_| true),
+                Fed::GapInKeys => self.subscribers().lose(Topic::is_keyspace_notification),
             }
             tokio::task::yield_now().await;
         }

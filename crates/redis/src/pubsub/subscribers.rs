@@ -108,9 +108,10 @@ impl Subscribers {
         }
     }
 
-    /// Records that this server has missed messages.
-    pub(super) fn lose(&self) {
-        self.topics.iter().flat_map(|(_, all)| all.values()).for_each(|subscriber| subscriber.queue.lose());
+    /// Records that this server has missed messages of some topics.
+    pub(super) fn lose(&self, is_affected: fn(&Topic) -> bool) {
+        let topics = self.topics.iter().filter(|(topic, _)| is_affected(topic));
+        topics.flat_map(|(_, all)| all.values()).for_each(|subscriber| subscriber.queue.lose());
     }
 }
 
@@ -155,7 +156,7 @@ mod tests {
         let (mut subscribers, queues) = subscribed([(Channel, "+switch-master"), (Pattern, "+*")]);
         subscribers.announce_primary(&"new".into());
         assert_eq!(queues.clone().map(payloads), ["new", "new"]);
-        subscribers.lose();
+        subscribers.lose(|_| true);
         assert_eq!(queues.map(|queue| queue.has_gap()), [false, true]);
     }
 
@@ -164,7 +165,9 @@ mod tests {
         let (mut subscribers, queues) = subscribed([(Pattern, "*"), (Pattern, "__key*")]);
         subscribers.deliver(&change(11, ChangeCause::Put, "a"));
         subscribers.deliver(&change(12, ChangeCause::Put, crate::timers::new_receipt(0)));
-        assert_eq!(queues.map(payloads), ["", "set a"]);
+        assert_eq!(queues.clone().map(payloads), ["", "set a"]);
+        subscribers.lose(Topic::is_keyspace_notification);
+        assert_eq!(queues.map(|queue| queue.has_gap()), [false, true]);
         assert!(subscribers.need_keys());
         subscribers.remove(&Pattern.named("__key*".into()), 2);
         assert!(!subscribers.need_keys());

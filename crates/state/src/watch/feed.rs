@@ -23,6 +23,8 @@ pub enum Fed {
     Changes(Vec<MapChange>),
     /// Some changes are lost.
     Gap,
+    /// Some changes of keys are lost, but no message.
+    GapInKeys,
 }
 
 /// The messages of the default map, and optionally the changes of its keys. It has one reader.
@@ -42,6 +44,7 @@ struct Queue {
     read: usize,
     applied: LogIndex,
     has_gap: bool,
+    has_gap_in_keys: bool,
 }
 
 fn is_wanted(change: &Change, with_keys: bool) -> bool {
@@ -76,6 +79,9 @@ impl Feed {
         let mut queue = self.queue();
         if std::mem::take(&mut queue.has_gap) {
             return Some(Fed::Gap);
+        }
+        if std::mem::take(&mut queue.has_gap_in_keys) {
+            return Some(Fed::GapInKeys);
         }
         let (batch, bytes) = queue.batches.front()?.clone();
         if batch.last()?.at.index > queue.applied {
@@ -112,7 +118,7 @@ impl Listener for Feed {
     fn applied_to(&self, index: LogIndex) {
         let mut queue = self.queue();
         queue.applied = index;
-        if queue.has_gap || !queue.batches.is_empty() {
+        if queue.has_gap || queue.has_gap_in_keys || !queue.batches.is_empty() {
             (self.wake)();
         }
     }
@@ -123,7 +129,7 @@ impl Listener for Feed {
 
     fn skip_keys(&self) {
         let mut queue = self.queue();
-        queue.has_gap |= queue.with_keys;
+        queue.has_gap_in_keys |= queue.with_keys;
     }
 }
 
@@ -151,7 +157,7 @@ mod tests {
     fn take_all(feed: &Feed) -> Vec<u64> {
         let revisions = |fed| match fed {
             Fed::Changes(changes) => changes.iter().map(|change| change.revision.0).collect(),
-            Fed::Gap => vec![0],
+            Fed::Gap | Fed::GapInKeys => vec![0],
         };
         std::iter::from_fn(|| feed.take()).flat_map(revisions).collect()
     }

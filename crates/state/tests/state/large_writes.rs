@@ -231,7 +231,12 @@ fn a_write_beyond_the_change_log_resets_watchers_but_reaches_feeds() {
         assert_eq!((pages[0].reset, changes), (kept_bytes == 1000, 100));
         let fed = match feed.take().unwrap() {
             Fed::Changes(fed) => Some(fed.len()),
-            Fed::Gap => None,
+            Fed::Gap => panic!("a message is lost"),
+            Fed::GapInKeys => {
+                let Some(Fed::Changes(rest)) = feed.take() else { panic!("the message is lost") };
+                assert_eq!(rest.last().unwrap().record.value, "done");
+                None
+            }
         };
         assert_eq!(fed, expected);
     }
