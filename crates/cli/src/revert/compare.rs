@@ -47,6 +47,8 @@ pub(super) struct Finding {
     pub(super) current: Content,
     /// Its lease in the backup; 0: none.
     pub(super) lease: i64,
+    /// Whether it is a hash with expiring fields in the backup.
+    pub(super) has_expiring_fields: bool,
 }
 
 pub(super) struct Comparison<'a> {
@@ -140,6 +142,7 @@ impl<'a> Comparison<'a> {
         }
         let difference = difference(saved, current, hash.as_ref().is_some_and(SavedHash::is_intact));
         let (saved, current) = (saved.unwrap_or_default(), current.unwrap_or_default());
+        let has_expiring_fields = hash.as_ref().is_some_and(SavedHash::has_expiring_fields);
         let has_expired =
             self.time.is_past(saved.expires_at_ms) || hash.is_some_and(|hash| hash.has_expired());
         let difference = match difference {
@@ -150,7 +153,7 @@ impl<'a> Comparison<'a> {
             }
             _ => difference,
         };
-        Ok(Finding { key, difference, saved, current, lease })
+        Ok(Finding { key, difference, saved, current, lease, has_expiring_fields })
     }
 
     /// Takes equal keys of the map `etcd` that had no lease. A scan does not show whether they have one now.

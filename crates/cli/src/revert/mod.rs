@@ -212,6 +212,12 @@ impl Revert {
                 counted(plan.expiring, "key")
             ));
         }
+        if plan.with_expiring_fields > 0 {
+            lines.push(format!(
+                "warning: this sets back {} with expiring fields as a whole, so renewed fields expire at their earlier times",
+                counted(plan.with_expiring_fields, "key")
+            ));
+        }
         if source.differs_from(running) {
             lines.push(format!(
                 "warning: the backup is from another cluster: from {source}, but this is {running}"

@@ -77,6 +77,8 @@ pub(super) struct Plan {
     pub(super) samples: Vec<Step>,
     /// How many keys with another value are set back although they expire. They may be locks with new holders.
     pub(super) expiring: u64,
+    /// How many hashes with expiring fields are set back.
+    pub(super) with_expiring_fields: u64,
     /// The named keys that the backup lacks, except those to delete.
     pub(super) unknown: Vec<Bytes>,
 }
@@ -112,7 +114,7 @@ impl Plan {
     }
 
     fn add(&mut self, selection: &Selection, map: &MapName, finding: Finding) -> Option<Step> {
-        let Finding { key, mut difference, saved, current, lease } = finding;
+        let Finding { key, mut difference, saved, current, lease, has_expiring_fields } = finding;
         if difference == Difference::Released && selection.is_named {
             difference = Difference::Missing;
         }
@@ -121,6 +123,7 @@ impl Plan {
             Difference::Missing => (saved.value_bytes, saved.part_bytes),
             Difference::Changed if !selection.only_missing => {
                 self.expiring += u64::from(saved.expires_at_ms.is_some() || lease != 0);
+                self.with_expiring_fields += u64::from(has_expiring_fields);
                 (saved.value_bytes, saved.part_bytes)
             }
             Difference::Shortened if !selection.only_missing => (0, 0),

@@ -17,6 +17,7 @@ pub struct SavedHash {
     live: u64,
     seen: u64,
     differs: bool,
+    has_expiring_fields: bool,
 }
 
 impl SavedHash {
@@ -45,7 +46,13 @@ impl SavedHash {
         for expired in view.elements(elements, (&[BY_TIME], &time_row(now_ms.saturating_add(1), 0)), false)? {
             live = expired.map(|_| live.saturating_sub(1))?;
         }
-        Ok(Some(Self { view, elements, now_ms, live, seen: 0, differs: false }))
+        let has_expiring_fields = due_ms(value).is_some();
+        Ok(Some(Self { view, elements, now_ms, live, seen: 0, differs: false, has_expiring_fields }))
+    }
+
+    /// Whether a field of the earlier state has an expiry time.
+    pub fn has_expiring_fields(&self) -> bool {
+        self.has_expiring_fields
     }
 
     /// Whether the times of all fields have passed.

@@ -197,6 +197,7 @@ fn what_was_only_renewed_or_has_expired_is_no_damage() {
     text(&one, "extend cut --ttl-ms 600000");
     let shown = text(&one, "revert saved --all-maps --yes");
     assert!(shown.contains("1 key: of released locks") && shown.ends_with("reverted 6 keys\n"), "{shown}");
+    assert!(shown.contains("4 keys with expiring fields as a whole"), "{shown}");
     assert_eq!((text(&one, "export --format jsonl"), revision()), (before, token));
     assert_eq!(etcd.all().kvs.iter().map(|kv| kv.lease).collect::<Vec<_>>(), [27]);
     assert!(text(&one, "revert saved lock/1a --map etcd --yes").ends_with("reverted 1 key\n"));
