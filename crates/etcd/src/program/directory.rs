@@ -163,7 +163,8 @@ impl Directory {
     pub(super) fn force_new_cluster(&self, peer_address: &str) -> Result<(), String> {
         let force = || {
             let (state, new) = (self.path.join(NEW_STATE), self.path.join(NEW));
-            if let Some(start) = force::run(self.look()?, peer_address, &state, &new)? {
+            let is_copy = raftmap::node::is_etcd_copy(&self.own())?;
+            if let Some(start) = force::run(self.look()?, is_copy, peer_address, &state, &new)? {
                 let kept = format!("{OWN}.before-{start}");
                 self.rename(OWN, &kept)?;
                 let kept = self.path.join(kept);

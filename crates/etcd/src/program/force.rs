@@ -12,9 +12,10 @@ use raftmap_raft::LogIndex;
 use super::found;
 
 /// Builds the state machine in `state`, and then the data directory `target` with it. Returns the index at which the
-/// new cluster starts, or `None` if the survivor is a cluster of one at this address already.
+/// new cluster starts, or `None` if the survivor is a cluster of one at this address already, and no copy.
 pub(super) fn run(
     mut survivor: Survivor,
+    is_copy: bool,
     peer_address: &str,
     state: &Path,
     target: &Path,
@@ -24,6 +25,7 @@ pub(super) fn run(
     let has_moved = survivor.addresses().is_some_and(|known| known.peer_address != peer_address);
     if survivor.members.all() == [id].into()
         && !has_moved
+        && !is_copy
         && survivor.wrong.is_empty()
         && survivor.fenced().is_none()
     {

@@ -5,7 +5,7 @@
 //! | `flags`, `given`, `yaml`, `values` | what each flag does, and how the command line, variables and a file set it |
 //! | `settings` | the checked settings |
 //! | `tls`, `verify`, `lenient` | etcd's kind of trust |
-//! | `directory`, `origin`, `standing` | the data directory, whether it is a copy, and whether that may start |
+//! | `directory` | the data directory |
 //! | `found`, `join`, `convert`, `force` | four ways to a data directory: a new cluster, a running one, etcd's files, or a survivor's |
 //! | `listen`, `starting`, `server`, `tasks` | what a node needs before it starts, its ports, and their work in the background |
 

@@ -103,7 +103,14 @@ impl Prepared {
         let directory =
             starting::meanwhile(&sockets, client_tls.as_ref(), prepare(settings, &security)).await?;
         (config.data_dir, config.peer_listen) = (directory.own(), addresses.remove(0));
-        options.etcd_trust = Some(EtcdTrust { security, more_peer_listen: addresses });
+        let others =
+            settings.initial.iter().flat_map(|it| &it.members).filter(|(name, _)| **name != own.name);
+        options.etcd_trust = Some(EtcdTrust {
+            security,
+            more_peer_listen: addresses,
+            advertised: own.peer_urls[0].address.clone(),
+            listed: others.flat_map(|(_, urls)| urls).map(|url| url.address.clone()).collect(),
+        });
         Ok(Self { clients, monitoring, client_tls, directory })
     }
 

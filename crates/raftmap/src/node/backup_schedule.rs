@@ -43,7 +43,7 @@ impl Node {
             BackupFolder::new(
                 schedule.folder.clone(),
                 self.identity(),
-                self.shared.addresses.given_peer_address(),
+                self.shared.given_peer_address.as_deref(),
             ),
             counter!("raftmap_backups_failed_total"),
         );

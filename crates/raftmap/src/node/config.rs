@@ -153,6 +153,10 @@ pub struct EtcdTrust {
     pub security: Security,
     /// Addresses besides [`NodeConfig::peer_listen`].
     pub more_peer_listen: Vec<SocketAddr>,
+    /// This member's peer address on its command line.
+    pub advertised: String,
+    /// The peer addresses of the other members on it. They move no member, but can reveal a copy.
+    pub listed: Vec<String>,
 }
 
 /// Why a node cannot start. The data is unchanged.

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::StreamExt;
+use futures::future::{join_all, try_join_all};
 use futures::stream::FuturesUnordered;
 use raftmap_log::{FENCED_FILE, Identity, RealDisk, fence};
 use raftmap_raft::{LogIndex, NodeId};
@@ -19,6 +20,7 @@ use tokio::time::sleep;
 use super::origin::Origin;
 use super::{Shared, peer_report};
 use crate::peers::{Contacts, Presence};
+use crate::reach::resolve;
 use crate::runtime::{Failstop, Inbox, NodeStop};
 
 /// How long a member that does not respond delays a start, and a start on a copy.
@@ -30,6 +32,10 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const LOG_EVERY: Duration = Duration::from_secs(30);
 
+const ALL_URLS_ARE_NEW: &str = "--initial-cluster has new URLs for all members, but this member would contact the old ones, \
+     where its originals may run. To make a cluster at the new URLs, start one member once with --force-new-cluster \
+     (docs/recover.md, \"New addresses\"). To stay in the old cluster, remove --initial-cluster";
+
 /// The parts of a node that its start needs. They do not keep the node running.
 pub(super) struct CopyGuard {
     data_dir: PathBuf,
@@ -37,6 +43,9 @@ pub(super) struct CopyGuard {
     identity: Identity,
     is_new: bool,
     as_copy: Option<Standing>,
+    given_peer_address: Option<String>,
+    /// See [`super::EtcdTrust::listed`].
+    listed: Vec<String>,
     presence: Arc<Presence>,
     contacts: Contacts,
     inbox: Inbox,
@@ -44,13 +53,15 @@ pub(super) struct CopyGuard {
 }
 
 impl CopyGuard {
-    pub(super) fn new(shared: &Shared, data_dir: PathBuf, origin: Origin) -> Self {
+    pub(super) fn new(shared: &Shared, data_dir: PathBuf, origin: Origin, listed: Vec<String>) -> Self {
         Self {
             data_dir,
             origin,
             identity: shared.identity.clone(),
             is_new: shared.last_at_start == LogIndex(0),
             as_copy: shared.as_copy,
+            given_peer_address: shared.given_peer_address.clone(),
+            listed,
             presence: shared.addresses.presence(),
             contacts: shared.peers.contacts(),
             inbox: shared.inbox.clone(),
@@ -98,6 +109,10 @@ impl CopyGuard {
         // By its second answer, the replica has passed on the addresses in its state.
         drop(self.inbox.status().await);
         drop(self.inbox.status().await);
+        if self.lists_only_new_addresses().await == Some(true) {
+            self.refuse(ALL_URLS_ARE_NEW.to_owned());
+            return None;
+        }
         loop {
             // The record is read each time, because the operator may delete it.
             let is_copy = self.with_origin(Origin::is_copy).await? == Some(true);
@@ -122,6 +137,24 @@ impl CopyGuard {
             pause(began).await;
         }
         Some(())
+    }
+
+    /// Whether etcd's flags put all members at other addresses, and do not just name the known ones differently. `None`
+    /// if a name cannot be resolved.
+    async fn lists_only_new_addresses(&self) -> Option<bool> {
+        let mut known = Vec::from_iter(self.contacts.addresses().into_iter().map(|(_, address)| address));
+        if known.is_empty() || self.listed.is_empty() {
+            return Some(false);
+        }
+        known.push(self.contacts.address_of(self.identity.node()));
+        known.extend(self.identity.addresses().map(|member| member.peer_address.clone()));
+        let given = self.listed.iter().chain(&self.given_peer_address);
+        if given.clone().any(|address| known.contains(address)) {
+            return Some(false);
+        }
+        let given = try_join_all(given.map(|address| resolve(address))).await.ok()?.concat();
+        let known = join_all(known.iter().map(|address| resolve(address))).await;
+        Some(!known.iter().flatten().flatten().any(|address| given.contains(address)))
     }
 
     /// Prepares the replica to take part on a copy. The error says what it waits for.
@@ -223,6 +256,10 @@ impl CopyGuard {
         if let Some(Err(error)) = self.with_origin(record).await {
             tracing::error!(%error, "cannot mark the data directory as a copy: do not start it again");
         }
+        self.refuse(reason);
+    }
+
+    fn refuse(&self, reason: String) {
         self.failstop.stop(NodeStop::of_replica(StopKind::Refused, reason, self.identity.node(), ""));
     }
 

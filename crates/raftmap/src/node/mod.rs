@@ -69,6 +69,8 @@ pub use self::etcd_urls::EtcdListen;
 #[doc(hidden)]
 pub use self::messages::MessageFeed;
 #[doc(hidden)]
+pub use self::origin::is_etcd_copy;
+#[doc(hidden)]
 pub use self::peer_report::PeerReport;
 #[doc(hidden)]
 pub use self::redis_servers::RedisServer;
@@ -122,6 +124,8 @@ struct Shared {
     directory_size: tallies::DirectorySize,
     backups: watch::Sender<Backups>,
     addresses: Arc<AddressBook>,
+    /// This server's peer address, if its operator has given it.
+    given_peer_address: Option<String>,
     limits: RequestLimits,
     /// Larger writes are staged.
     entry_bytes_max: usize,

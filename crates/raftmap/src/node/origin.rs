@@ -9,6 +9,14 @@ use std::time::SystemTime;
 use raftmap_log::group_path;
 use raftmap_raft::GroupId;
 
+/// Whether the data directory of a member in place of etcd is known to be a copy.
+///
+/// # Errors
+/// Fails if the directory cannot be read.
+pub fn is_etcd_copy(data_dir: &Path) -> io::Result<bool> {
+    Ok(Origin::of(data_dir, GroupId::DEFAULT, true)?.is_copy() == Some(true))
+}
+
 /// The record of which directory is the original.
 #[derive(Clone, Debug)]
 pub(super) struct Origin {

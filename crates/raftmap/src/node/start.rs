@@ -53,8 +53,9 @@ impl Node {
         let (ready, is_ready) = watch::channel(false);
         let (leader_sender, leader) = watch::channel(None);
         let own = options.members.iter().find(|member| member.node == opened.identity.node()).cloned();
+        let listed = options.etcd_trust.as_ref().map(|trust| trust.listed.clone()).unwrap_or_default();
         let shared = connect(&config, options, &opened, inbox, is_ready, leader)?;
-        let guard = CopyGuard::new(&shared, config.data_dir.clone(), opened.origin.clone());
+        let guard = CopyGuard::new(&shared, config.data_dir.clone(), opened.origin.clone(), listed);
         let work = start_threads(&config, &shared, opened, events, Ready(ready), leader_sender)?;
         *shared.work.lock().unwrap_or_else(PoisonError::into_inner) = Some(work);
         task::spawn(Arc::clone(&shared.watches).run(shared.state.clone()));
@@ -99,9 +100,10 @@ fn connect(
     let Opened { identity, state, worker, replica, .. } = opened;
     let (failstop, meters) = (Failstop::new(StateDirs::new(&config.data_dir)), Arc::new(Meters::new()));
     let source = StateSource { slot: state.clone(), failstop: failstop.clone(), meters: Arc::clone(&meters) };
-    let (security, more_addresses) = match options.etcd_trust {
-        Some(trust) => (trust.security, trust.more_peer_listen),
-        None => (security(config, identity)?, Vec::new()),
+    let own = options.members.iter().find(|member| member.node == identity.node());
+    let (security, more_addresses, given_peer_address) = match options.etcd_trust {
+        Some(trust) => (trust.security, trust.more_peer_listen, Some(trust.advertised)),
+        None => (security(config, identity)?, Vec::new(), own.map(|own| own.peer_address.clone())),
     };
     let addresses = Arc::new(AddressBook::new(identity, options.members));
     let mut peers_config =
@@ -124,6 +126,7 @@ fn connect(
         directory_size: super::tallies::DirectorySize::new(&config.data_dir),
         backups: watch::Sender::default(),
         addresses,
+        given_peer_address,
         limits: config.limits,
         entry_bytes_max: config.log.entry_bytes_max.saturating_sub(COMMAND_HEAD_BYTES),
         part_permits: Semaphore::new(PARTS_IN_FLIGHT_MAX),

@@ -41,11 +41,6 @@ impl AddressBook {
         Arc::clone(&self.presence)
     }
 
-    /// This server's peer address, if its operator has given it.
-    pub(crate) fn given_peer_address(&self) -> Option<&str> {
-        self.own.as_ref().map(|own| &*own.peer_address)
-    }
-
     fn known(&self) -> RwLockReadGuard<'_, BTreeMap<NodeId, ServerAddresses>> {
         self.known.read().unwrap_or_else(PoisonError::into_inner)
     }

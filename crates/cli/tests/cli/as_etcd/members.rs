@@ -227,6 +227,40 @@ fn a_copy_beside_its_original_exits_and_can_be_forced_into_a_separate_cluster() 
 }
 
 #[test]
+fn a_copy_with_new_urls_for_all_members_does_not_take_the_place_of_a_stopped_original() {
+    let [folder, staging] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let (mut members, mut copies) =
+        (cluster::<2>(folder.path(), "http"), cluster::<2>(staging.path(), "http"));
+    start_all(&mut members);
+    members[0].stop();
+    run(program("cp").arg("-r").args([members[0].data_dir(), copies[0].data_dir()])).text();
+    copies[0].spawn();
+    assert_eq!(copies[0].exit_code(), Some(1));
+    let log = copies[0].log();
+    assert!(log.contains("new URLs for all members") && !log.contains(r#""level":"fatal""#), "{log}");
+    // Other names for the same addresses are no move.
+    let flags = format!("{} --initial-advertise-peer-urls {}", members[0].flags, members[0].peer_url());
+    members[0].flags = flags.replace("127.0.0.1", "localhost");
+    members[0].start();
+}
+
+#[test]
+fn a_copy_of_the_only_member_is_forced_into_a_separate_cluster_at_the_same_urls() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut members = cluster::<1>(folder.path(), "http");
+    start_all(&mut members);
+    wait_for_origins(&members);
+    let [only] = &mut members;
+    let cluster_id = |at: &Member| at.call("maintenance/status", &json!({}))["header"]["cluster_id"].clone();
+    let original = cluster_id(only);
+    only.stop();
+    copy(only, ".", "../copy.etcd");
+    only.flags += " --data-dir copy.etcd --force-new-cluster";
+    only.start();
+    assert_ne!(cluster_id(only), original);
+}
+
+#[test]
 fn a_follower_removes_the_leader() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = cluster::<3>(folder.path(), "http");
