@@ -63,7 +63,8 @@ pub(crate) fn explain(view: &ClusterView) -> String {
     }
     lines.extend(view.silent.iter().map(|(address, reason)| format!("  {address}: {reason}")));
     let (voters, responding) = view.voters();
-    if view.leader.is_none() && (1..=voters / 2).contains(&responding) && !is_forming(view) {
+    let has_no_leader = view.leader.is_none() && why_leader_is_unknown(view).is_none();
+    if has_no_leader && (1..=voters / 2).contains(&responding) && !is_forming(view) {
         lines.push(format!("{LOST_MAJORITY}."));
     }
     lines.join("\n")

@@ -34,7 +34,7 @@ pub(super) fn connections_max((requested, expected): (usize, usize), ports: usiz
             connections_max = requested,
             open_files_limit = open_files,
             open_files_needed = needed,
-            "fewer clients can connect than --connections-max allows: raise the hard limit of open files (ulimit -Hn, \
+            "fewer clients can connect than the server would allow: raise the hard limit of open files (ulimit -Hn, \
              or LimitNOFILE of a systemd unit)"
         );
     }

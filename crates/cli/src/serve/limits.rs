@@ -92,7 +92,7 @@ pub(super) struct LimitArgs {
     #[arg(long, value_name = "MIB", default_value_t = 256)]
     pub(super) space_reserve_mib: u64,
 
-    /// Size on disk at which the log is compacted, in MiB (1 to 1048576); its files take up to twice that, or 32 MiB if that is more
+    /// Size on disk at which the log is compacted, in MiB (1 to 1048576); its files take up to about twice that, or 32 MiB if that is more
     #[arg(long, value_name = "MIB", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub(super) log_mib: u64,
 

@@ -103,6 +103,14 @@ impl Startup {
                 self.name("members")
             )));
         }
+        if has_replaced && !has_its_address {
+            tracing::warn!(
+                "this is server {own}, so it ignores the addresses that are listed for its predecessor: to move it, use \
+                 that ID in {} and {}",
+                self.name("id"),
+                self.name("members")
+            );
+        }
         match self.id.filter(|id| *id != own && !has_replaced) {
             Some(id) => Err(OpenFailure::Setting(format!(
                 "{} is {id}, but the data directory belongs to server {own}",

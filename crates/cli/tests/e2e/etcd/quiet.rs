@@ -108,13 +108,11 @@ async fn a_log_that_is_too_large_at_the_start_shrinks_without_writes() {
         must_put(&client, "key", &value).await;
     }
     world.kill(ONLY).unwrap();
-    let before = disk_bytes(&world.group_dir(ONLY));
+    let first = world.group_dir(ONLY).join("segment-000000000001");
+    assert!(first.exists());
     world.start_changed(&[ONLY], |_, command| _ = command.args(["--log-mib", "1"])).await;
     world.status_when(ONLY, "with a short log", |status| status.log_bytes <= 1 << 20).await;
-    until("a segment is freed", async || {
-        (disk_bytes(&world.group_dir(ONLY)) < before - (8 << 20)).then_some(())
-    })
-    .await;
+    until("a segment is freed", async || (!first.exists()).then_some(())).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
