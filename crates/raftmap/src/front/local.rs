@@ -16,6 +16,7 @@ use super::watch::KEEPALIVE_INTERVAL;
 use super::{convert, status};
 use crate::api::{Backup, Call, Code, Failure, MembersChange, ReadAndWrite};
 use crate::observe::traces::Tracer;
+use crate::runtime::large_answers::uncounted;
 
 /// Maximum size of a page of a scan or a watch. The limit for responses applies too.
 const PAGE_BYTES: u32 = 256 << 10;
@@ -74,7 +75,7 @@ async fn ask<N: ReadAndWrite>(node: N, request: Request, deadline: Instant) -> R
             } else {
                 node.submit_waiting(write, wait).await?
             };
-            Ok(convert::write_response(request_id, answer))
+            Ok(convert::write_response(request_id, uncounted(answer)))
         }
     }
 }

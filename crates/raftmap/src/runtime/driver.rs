@@ -111,7 +111,7 @@ impl Driver {
             inbox,
             handles,
             replies,
-            large_answers: LargeAnswers::default(),
+            large_answers: LargeAnswers::new(crate::memory::limit_bytes()),
             began,
             clocks,
             ticks,

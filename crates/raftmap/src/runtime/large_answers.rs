@@ -16,11 +16,11 @@ use raftmap_state::{Answer, OperationResult, Record};
 const UNCOUNTED_BYTES_MAX: u64 = 16 << 10;
 /// They may take this part of the server's memory.
 const MEMORY_DIVISOR: u64 = 8;
-/// A result counts at most for so long, since an embedding program may keep its values.
+/// A result counts at most for so long, since a program that calls the node itself may keep its values.
 const COUNTED_FOR: Duration = Duration::from_secs(10);
 
-#[derive(Default)]
 pub(super) struct LargeAnswers {
+    bytes_max: u64,
     /// Oldest first.
     sent: VecDeque<Sent>,
     bytes: u64,
@@ -44,6 +44,10 @@ impl AsRef<[u8]> for FollowedValue {
 }
 
 impl LargeAnswers {
+    pub(super) fn new(memory_bytes: usize) -> Self {
+        Self { bytes_max: memory_bytes as u64 / MEMORY_DIVISOR, sent: VecDeque::new(), bytes: 0 }
+    }
+
     /// Counts a result, or drops it as a full port would. A retry with a session then gets the stored one.
     pub(super) fn admit(&mut self, mut answer: Answer) -> Result<Answer, Failure> {
         let bytes = answer_bytes(&answer);
@@ -51,7 +55,7 @@ impl LargeAnswers {
             return Ok(answer);
         }
         let Some(record) = largest_record(&mut answer) else { return Ok(answer) };
-        let (now, limit) = (Instant::now(), crate::memory::limit_bytes() as u64 / MEMORY_DIVISOR);
+        let (now, limit) = (Instant::now(), self.bytes_max);
         let counts = |sent: &Sent| sent.value.strong_count() > 0 && now < sent.at + COUNTED_FOR;
         while let Some(arrived) = self.sent.pop_front_if(|sent| !counts(sent)) {
             self.bytes -= arrived.bytes;
@@ -76,6 +80,16 @@ impl LargeAnswers {
     }
 }
 
+/// Stops counting a result that an embedding program gets, and may keep.
+pub(crate) fn uncounted(mut answer: Answer) -> Answer {
+    if answer_bytes(&answer) > UNCOUNTED_BYTES_MAX
+        && let Some(record) = largest_record(&mut answer)
+    {
+        record.value = Bytes::copy_from_slice(&record.value);
+    }
+    answer
+}
+
 fn largest_record(answer: &mut Answer) -> Option<&mut Record> {
     let size = |record: &&mut Record| record.value.len();
     match answer {
@@ -93,5 +107,26 @@ fn stored_record(result: &mut OperationResult) -> Option<&mut Record> {
         | OperationResult::Deleted { previous: record }
         | OperationResult::Extended(record) => record.as_mut(),
         _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raftmap_raft::LogIndex;
+    use raftmap_state::TxnAnswer;
+
+    use super::*;
+
+    #[test]
+    fn a_result_counts_until_it_is_dropped_or_given_to_an_embedding_program() {
+        let record = Record { value: vec![7; 1 << 20].into(), ..Record::default() };
+        let results = vec![OperationResult::Got(Some(record))];
+        let answer = Answer::Txn(TxnAnswer { revision: LogIndex(1), succeeded: true, results });
+        let mut answers = LargeAnswers::new(8 << 20);
+        let on_its_way = answers.admit(answer.clone()).unwrap();
+        assert_eq!(answers.admit(answer.clone()).unwrap_err().outcome, Outcome::Unknown);
+        let kept = uncounted(on_its_way);
+        drop(answers.admit(answer.clone()).unwrap());
+        assert_eq!([&kept, &answers.admit(answer.clone()).unwrap()], [&answer; 2]);
     }
 }

@@ -23,7 +23,7 @@ mod failstop;
 mod formation;
 mod inbox;
 mod integrity_scan;
-mod large_answers;
+pub(crate) mod large_answers;
 mod meters;
 mod notices;
 mod runtimes;
