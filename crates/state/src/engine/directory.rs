@@ -119,11 +119,10 @@ impl Shared {
 }
 
 fn for_rows(config: Config, path: &Path) -> Config {
-    // The whole filter or index of a table has hundreds of KiB. A read would load all of it whenever the cache has
-    // dropped it.
+    // The whole filter or index of a table can have megabytes. A read would load all of it whenever the cache has dropped
+    // it, and the cache never keeps a block that is larger than one of its shards.
     let config = config.filter_block_partitioning_policy(PinningPolicy::all(true));
-    // Dividers are written to the first levels, where a partitioned index would store one more copy of each.
-    let config = config.index_block_partitioning_policy(PinningPolicy::new([false, false, true]));
+    let config = config.index_block_partitioning_policy(PinningPolicy::all(true));
     // A hash table in each block spares a get the binary search, for about a byte per row.
     let config = config.data_block_hash_ratio_policy(HashRatioPolicy::all(1.33));
     config.with_compaction_filter_factory(Some(Arc::new(MergeWriteBehind(path.to_owned()))))

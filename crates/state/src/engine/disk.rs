@@ -137,6 +137,12 @@ impl DiskEngine {
         self.core.recent.large_batch_bytes()
     }
 
+    /// The memory of the tables' indexes outside of the cache. Only very long keys make it large. This does not block.
+    #[doc(hidden)]
+    pub fn index_bytes(&self) -> usize {
+        self.core.tables.index_bytes()
+    }
+
     /// Reads from the disk, past all caches. The caller can tell from the duration whether reads work.
     #[doc(hidden)]
     pub fn probe(&self) {

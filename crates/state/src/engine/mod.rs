@@ -9,6 +9,7 @@
 mod cleaner;
 mod directory;
 mod disk;
+mod dividers;
 mod error;
 mod files;
 mod flush;

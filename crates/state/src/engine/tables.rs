@@ -20,7 +20,7 @@
 use std::io;
 use std::ops::Bound::{Excluded, Included};
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
@@ -31,6 +31,7 @@ use rustix::fs::statvfs;
 use super::Row;
 use super::cleaner::FreeSpace;
 use super::directory::{self, DirectoryLock, Opened};
+use super::dividers;
 use super::error::EngineError;
 use super::files::{FileCheck, WrittenFile};
 use super::flush::{Flush, TableWriter};
@@ -53,9 +54,6 @@ const KEY_BYTES_MAX: usize = u16::MAX as usize;
 const RUNS_TO_FORCE_MERGE: usize = 64;
 /// Allows the last level to be any number of times larger than the one above it.
 const LEVEL_RATIO_MAX: f32 = 1e9;
-/// The length of the keys that [`Tables::divide`] adds, in bytes. It is longer than any key of a row, so they never
-/// collide.
-const DIVIDER_BYTES: usize = 60_000;
 /// The maximum size of a row in a table in addition to key and value.
 const ROW_OVERHEAD_BYTES: usize = 32;
 /// The size of a value file, in bytes.
@@ -71,6 +69,8 @@ pub(super) struct Tables {
     sets: TableSets,
     /// After `sets`, so that its thread finds nothing to load when both are dropped.
     cache: TableCache,
+    /// See [`super::DiskEngine::index_bytes`].
+    index_bytes: AtomicUsize,
     /// The directory of the tree.
     path: PathBuf,
     /// Rows that are not in tables yet.
@@ -117,6 +117,7 @@ impl Tables {
         let tables = Self {
             sets: TableSets::new(TableSet::latest(&tree, &history.tree, &cache, None)),
             cache,
+            index_bytes: tree.pinned_block_index_size().into(),
             tree,
             history,
             values: ValueStore::open(value_folders, marker, VALUE_FILE_BYTES)?,
@@ -160,6 +161,11 @@ impl Tables {
     fn show_latest(&self) {
         self.sets
             .update(|earlier| TableSet::latest(&self.tree, &self.history.tree, &self.cache, Some(earlier)));
+        self.index_bytes.store(self.tree.pinned_block_index_size(), Ordering::Relaxed);
+    }
+
+    pub(super) fn index_bytes(&self) -> usize {
+        self.index_bytes.load(Ordering::Relaxed)
     }
 
     /// The size of the replaced tables that views keep on disk. This does not block.
@@ -324,12 +330,12 @@ impl Tables {
     fn divide(&self, table_bytes: u64) -> Result<(), EngineError> {
         let stats = self.stats();
         let [first, .., above, last] = &stats.levels[..] else { return Ok(()) };
-        let Some((_, all_but_last)) = last.split_last() else { return Ok(()) };
-        let count = u32::try_from(table_bytes.div_ceil(DIVIDER_BYTES as u64)).unwrap_or(u32::MAX);
+        let Some(lowest) = last.first() else { return Ok(()) };
         let mut rows = self.ingest();
-        for table in all_but_last {
-            for number in 0..count {
-                rows.add(&divider(table, number), None)?;
+        for pair in last.windows(2) {
+            // The keys of an ingestion must ascend, whatever follows a table.
+            for key in dividers::after(&pair[0].last, table_bytes).take_while(|key| *key < pair[1].last) {
+                rows.add(&key, None)?;
             }
         }
         rows.finish()?;
@@ -339,7 +345,7 @@ impl Tables {
         let runs = above_bytes / table_bytes.max(1) + 1;
         for _ in first.len() as u64 + 1..runs {
             let mut rows = self.ingest();
-            rows.add(&divider(&all_but_last[0], 0), None)?;
+            dividers::after(&lowest.last, 0).try_for_each(|key| rows.add(&key, None))?;
             rows.finish()?;
         }
         Ok(())
@@ -489,14 +495,6 @@ impl TableWriter for Ingestion<'_> {
     }
 }
 
-/// A key directly after a table; no row has it.
-fn divider(table: &Extent, number: u32) -> Vec<u8> {
-    let mut key = table.last.to_vec();
-    key.resize(DIVIDER_BYTES, 0);
-    key.extend(number.to_be_bytes());
-    key
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
@@ -574,6 +572,28 @@ mod tests {
         let mut reads = 0..1000;
         read_until(&tables, &rows, || reads.next().is_none());
         assert!(loaded() < 4 && tables.cache.free_bytes() < 11_000);
+    }
+
+    #[test]
+    fn no_slice_overlaps_two_tables_of_the_last_level() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = Tables::open(directory.path(), DiskOptions::default(), Arc::default()).unwrap();
+        let write = |step, value: Option<&[u8]>| {
+            let mut rows = tables.ingest();
+            (0..4000).step_by(step).for_each(|n| rows.add(format!("key {n:04}").as_bytes(), value).unwrap());
+            rows.finish().unwrap();
+        };
+        write(1, Some(&[7; 1000]));
+        tables.tree.major_compact(1 << 20, 0).unwrap();
+        write(2, None);
+        assert!(tables.merge(Merge::Slice { table_bytes: 64 << 10 }).unwrap());
+        let levels = tables.stats().levels;
+        let [.., slices, last] = &levels[..] else { panic!("several levels") };
+        let overlapped = |slice: &Extent| {
+            last.iter().filter(|it| it.first <= slice.last && slice.first <= it.last).count()
+        };
+        assert_eq!((last.len(), Vec::from_iter(slices.iter().map(overlapped))), (4, vec![1; 4]));
+        assert_eq!(tables.view().range(Part::Rows, b"a", b"z").count(), 2000);
     }
 
     #[test]

@@ -219,6 +219,24 @@ fn removed_rows_free_disk_space_even_if_a_full_merge_does_not_fit() {
     assert!(all(&engine.snapshot()).into_iter().eq((1..4_000).step_by(2).map(row)));
 }
 
+#[test]
+fn a_get_reads_a_few_blocks_even_if_the_index_of_a_new_table_exceeds_the_cache() {
+    let read_bytes = || -> u64 {
+        let io = fs::read_to_string("/proc/thread-self/io").unwrap();
+        io.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
+    };
+    let directory = tempfile::tempdir().unwrap();
+    let options = DiskOptions { cache_bytes: 256 << 10, ..DiskOptions::default() };
+    let engine = DiskEngine::open(directory.path(), options).unwrap();
+    let key = |n: u32| Bytes::from(format!("key {n:0200}"));
+    engine.commit((0..40_000).map(|n| (key(n), Some(Bytes::from("value")))).collect()).unwrap();
+    engine.persist().unwrap();
+    let (view, before) = (engine.snapshot(), read_bytes());
+    assert!((0..40).all(|n| view.get(&key(1000 * n)).unwrap().is_some()));
+    let each = (read_bytes() - before) / 40;
+    assert!((100..32 << 10).contains(&each), "{each} bytes");
+}
+
 fn wait_until_files_shrink_to(directory: &TempDir, bytes_max: u64) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while file_bytes(directory.path()) > bytes_max {
