@@ -120,6 +120,7 @@ impl Dev {
             Some(EtcdListen { address: etcd_listener.local_addr().map_err(failed)?, has_tls: false });
         // The engine adapts to the limit of open files, so raise that first.
         let connections_max = default_connections_max(PORTS);
+        raftmap::front::guard_memory().map_err(failed)?;
         let node = Node::start(config).await?;
         let config = ClientPortConfig {
             serves_browsers: false,

@@ -20,6 +20,8 @@ use crate::api::{Code, Failure};
 
 /// A client counts as stalled after this time. One that reads at its network's pace takes a step sooner.
 const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// When the process is about to run out of memory, a much shorter wait is too long.
+const SLOW_AFTER: Duration = Duration::from_millis(50);
 /// How often a full pool looks for stalled holders.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
 /// A holder of less than this fraction of the pool is not worth the search.
@@ -29,10 +31,14 @@ const LISTED_DIVISOR: usize = 1 << 16;
 const SMALL_BYTES_MAX: usize = 64 << 10;
 /// An eighth of the memory beyond this size is only for them.
 const UNDIVIDED_BYTES: usize = 16 << 20;
+/// While the process is short of memory, a large reservation grows only if the others hold less than it does, or less
+/// than this fraction of the pool.
+const SHORT_DIVISOR: usize = 16;
 
 pub(super) struct Budget {
     limit: usize,
     held: AtomicUsize,
+    is_short: AtomicBool,
     /// Locked by the first waiter in [`Reservation::grow_within`], so that released memory is assigned in order.
     queue: tokio::sync::Mutex<()>,
     released: Notify,
@@ -59,8 +65,8 @@ pub(super) struct Reservation {
 
 impl Budget {
     pub(super) fn new(limit: usize) -> Arc<Self> {
-        let (held, queue, released, holders) = Default::default();
-        Arc::new(Self { limit, held, queue, released, holders })
+        let (held, is_short, queue, released, holders) = Default::default();
+        Arc::new(Self { limit, held, is_short, queue, released, holders })
     }
 
     /// A pool in which large reservations can take at least `bytes`.
@@ -76,6 +82,11 @@ impl Budget {
     /// How full the pool may be with a reservation of this size.
     fn limit_for(&self, bytes: usize) -> usize {
         self.limit - if bytes <= SMALL_BYTES_MAX { 0 } else { self.limit.saturating_sub(UNDIVIDED_BYTES) / 8 }
+    }
+
+    /// Sets whether the whole process is short of memory.
+    pub(super) fn set_short(&self, is_short: bool) {
+        self.is_short.store(is_short, Ordering::Relaxed);
     }
 
     fn release(&self, bytes: usize) {
@@ -101,7 +112,7 @@ impl Budget {
     }
 
     /// Frees what the longest stalled holder has. Returns false if none is stalled.
-    fn reclaim(&self) -> bool {
+    pub(super) fn reclaim(&self) -> bool {
         while let Some((since, holder)) = self.next_stalled() {
             let is_stalled =
                 |holder: &Arc<Reservation>| holder.bytes() > 0 && holder.stall.since() == Some(since);
@@ -118,6 +129,17 @@ impl Budget {
         let old = all.into_iter().filter(|(since, _)| *since < before);
         for holder in old.filter_map(|(_, holder)| holder.upgrade()) {
             holder.give_way();
+        }
+    }
+
+    /// Frees the large reservations of all slow clients.
+    pub(super) fn reclaim_large(&self) {
+        let all: Vec<_> = self.holders().by_address.values().cloned().collect();
+        for holder in all.into_iter().filter_map(|(_, holder)| holder.upgrade()) {
+            let is_slow = holder.stall.since().is_some_and(|since| since.elapsed() >= SLOW_AFTER);
+            if is_slow && holder.bytes() > SMALL_BYTES_MAX {
+                holder.give_way();
+            }
         }
     }
 
@@ -165,7 +187,10 @@ impl Reservation {
             return Ok(());
         }
         let (budget, total) = (&self.budget, self.bytes().saturating_add(bytes));
-        let limit = budget.limit_for(total);
+        let mut limit = budget.limit_for(total);
+        if total > SMALL_BYTES_MAX && budget.is_short.load(Ordering::Relaxed) {
+            limit = limit.min(total.saturating_add(self.bytes().max(budget.limit / SHORT_DIVISOR)));
+        }
         let within = |held: usize| held.checked_add(bytes).filter(|held| *held <= limit);
         while budget.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, within).is_err() {
             if total > limit || !budget.reclaim() {
@@ -212,6 +237,16 @@ impl Reservation {
         });
         // Boxed, so that the future of a request that need not wait is small.
         Box::pin(waited).await.or(grown)
+    }
+
+    /// Whether others are waiting in [`Self::grow_within`].
+    pub(super) fn has_waiters(&self) -> bool {
+        self.budget.queue.try_lock().is_err()
+    }
+
+    /// Waits until those are served.
+    pub(super) async fn yield_to_waiters(&self) {
+        drop(self.budget.queue.lock().await);
     }
 
     /// Changes the reservation to `bytes` in total.
@@ -314,6 +349,30 @@ mod tests {
         assert!(futures::poll!(first_stall).is_ready() && futures::poll!(second_stall).is_pending());
         first.shrink(3);
         assert_eq!(budget.free(), 0, "what it held is released once");
+    }
+
+    #[test]
+    fn while_memory_is_short_only_the_largest_and_small_reservations_grow() {
+        let budget = Budget::new(16 << 20);
+        let [first, second, small] = [(); 3].map(|()| budget.share(&Arc::default()));
+        assert_eq!((first.grow(3 << 20), second.grow(2 << 20)), (Ok(()), Ok(())));
+        budget.set_short(true);
+        assert_eq!([second.grow(1), first.grow(1), small.grow(1)].map(|it| it.is_ok()), [false, true, true]);
+        drop(first);
+        assert_eq!(second.hold(15 << 20), Ok(()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn at_the_memory_limit_only_large_holders_with_slow_clients_give_way() {
+        let budget = Budget::new(16 << 20);
+        let [slow, small, fast] = [(); 3].map(|()| budget.share(&Arc::default()));
+        assert!(slow.grow(1 << 20).and(small.grow(1000)).and(fast.grow(1 << 20)).is_ok());
+        let client = Arc::new(Notify::new());
+        [&slow, &small].into_iter().for_each(|it| it.stall.begin(Arc::<Notify>::downgrade(&client)));
+        tokio::time::advance(SLOW_AFTER).await;
+        fast.stall.begin(Arc::<Notify>::downgrade(&client));
+        budget.reclaim_large();
+        assert_eq!([&slow, &small, &fast].map(|holder| holder.bytes()), [0, 1000, 1 << 20]);
     }
 
     #[test]

@@ -23,6 +23,7 @@ use super::directory::Login;
 use super::encoded::EncodedSizes;
 use super::http_server::{Entrance, Handler, HttpServer};
 use super::meters::{GaugeGuard, Kind, Meters};
+use super::pools;
 use super::scan::too_many_scans;
 use super::stall::Stall;
 use super::takeover::Duplex;
@@ -140,13 +141,13 @@ impl<S> ServiceHandler<S> {
             config: Arc::clone(config),
             meters: Arc::clone(meters),
             sizes: EncodedSizes::new(limits),
-            budget: Budget::new(config.held_bytes_max),
+            budget: pools::MEMORY.add(Budget::new(config.held_bytes_max)),
             stream_budget: watch::budget(),
             probe_budget: Budget::new(PROBE_BYTES_MAX),
             // Each of these responses holds some rows that are not counted.
-            snapshots: Budget::new(
+            snapshots: pools::SNAPSHOTS.add(Budget::new(
                 config.scans_max.min(crate::memory::limit_bytes() / LONG_RESPONSE_BYTES + 1),
-            ),
+            )),
         };
         Self { service, port: Arc::new(port) }
     }
@@ -359,6 +360,18 @@ impl HeldMemory {
     #[doc(hidden)]
     pub fn overdraw_to(&self, bytes: usize) {
         self.0.overdraw(bytes.saturating_sub(self.bytes()));
+    }
+
+    /// Whether others are waiting for this port's memory.
+    #[doc(hidden)]
+    pub fn has_waiters(&self) -> bool {
+        self.0.has_waiters()
+    }
+
+    /// Waits until those are served.
+    #[doc(hidden)]
+    pub async fn yield_to_waiters(&self) {
+        self.0.yield_to_waiters().await;
     }
 
     /// Changes the share to `bytes` in total.

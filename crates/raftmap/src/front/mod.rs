@@ -30,7 +30,7 @@
 //! | `backup` | streams the parts of a backup file |
 //! | `standard` | implements the standard gRPC services: health and reflection |
 //! | `pipeline` | serves many requests over one stream |
-//! | `budget`, `sizes` | limit the memory that requests and responses use |
+//! | `budget`, `pools`, `sizes` | limit the memory that requests and responses use |
 //! | `status` | encodes failures as a status with details |
 //! | `meters`, `client_text` | count and log requests, and limit the text of clients in logs |
 //!
@@ -72,6 +72,7 @@ mod other_protocols;
 mod own_api;
 mod pipeline;
 mod plain_http;
+mod pools;
 mod response_body;
 mod scan;
 mod sending;
@@ -119,6 +120,8 @@ pub use self::http_service::{EtcdCall, HeldMemory, HttpCall, HttpPort, HttpServi
 pub use self::other_protocols::ConnectionAcceptor;
 #[doc(hidden)]
 pub use self::other_protocols::{AcceptedConnection, Io, RunningRequest};
+#[doc(hidden)]
+pub use self::pools::{end_snapshots_before, guard_memory};
 #[doc(hidden)]
 pub use self::shared_port::SharedPort;
 #[doc(hidden)]

@@ -20,6 +20,7 @@ use super::budget::{Budget, Reservation};
 use super::config::{ClientPortConfig, Security};
 use super::http_service::HeldMemory;
 use super::meters::{Kind, Meters};
+use super::pools;
 use crate::api::{Code, Failure};
 use crate::observe::audit::{Audit, Record};
 use crate::observe::traces::{Followed, Span, Tracer};
@@ -92,7 +93,7 @@ impl ConnectionAcceptor {
             meters,
             tracer: config.tracer.clone(),
             audit: config.audit.clone(),
-            budget: Budget::new(config.held_bytes_max),
+            budget: pools::MEMORY.add(Budget::new(config.held_bytes_max)),
             work_budget: Budget::new(0),
         }
     }
@@ -123,7 +124,7 @@ impl ConnectionAcceptor {
     #[doc(hidden)]
     #[must_use]
     pub fn with_work_bytes(self, bytes: usize) -> Self {
-        Self { work_budget: Budget::for_large(bytes), ..self }
+        Self { work_budget: pools::MEMORY.add(Budget::for_large(bytes)), ..self }
     }
 
     /// An empty share of that pool. One of a connection gives way if its client is stalled.

@@ -17,6 +17,7 @@ use super::encoded::EncodedSizes;
 use super::gate::Gate;
 use super::http_server::Handler;
 use super::meters::Meters;
+use super::pools;
 use super::service::Service;
 use super::{scan, standard, watch};
 use crate::api::ReadAndWrite;
@@ -36,7 +37,7 @@ pub(super) fn gate<N: ReadAndWrite>(
         node: ProtectedNode::new(Arc::clone(&node)),
         config: Arc::clone(config),
         meters: Arc::clone(meters),
-        scans: Budget::new(config.scans_max),
+        scans: pools::SNAPSHOTS.add(Budget::new(config.scans_max)),
         waiting_scans: Arc::new(Semaphore::new(scan::WAITING_MAX)),
         watches: Arc::new(Semaphore::new(config.map_watches_max.min(Semaphore::MAX_PERMITS))),
         watch_budget: watch::budget(),
@@ -49,5 +50,5 @@ pub(super) fn gate<N: ReadAndWrite>(
     let contents = Chain(v1::ContentsServer::new(calls.clone()), v1::RevertServer::new(calls.clone()));
     let rare = Chain(large_keys, Chain(contents, standard));
     let served = Chain(v1::MapServer::new(calls.clone()), Chain(cluster, Chain(console, rare)));
-    Gate::new(served, calls.0, cluster_check, sizes, Budget::new(config.held_bytes_max))
+    Gate::new(served, calls.0, cluster_check, sizes, pools::MEMORY.add(Budget::new(config.held_bytes_max)))
 }

@@ -16,6 +16,7 @@ use super::authorize::CallerRights;
 use super::budget::{Budget, Reservation};
 use super::calls::Calls;
 use super::meters::{GaugeGuard, Kind, Meters};
+use super::pools;
 use super::sizes::Counted;
 use super::stall::Stall;
 use super::{convert, status};
@@ -48,7 +49,7 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The memory for the unsent messages of a port's watches.
 pub(super) fn budget() -> Arc<Budget> {
-    Budget::new(crate::memory::scaled(BYTES_MAX))
+    pools::MEMORY.add(Budget::new(crate::memory::scaled(BYTES_MAX)))
 }
 
 /// Returns the next message once `share` has memory for it. A message that has to wait is dropped and built again

@@ -3,7 +3,7 @@
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raftmap_raft::NodeId;
 use raftmap_state::{LEVEL_OF_RECORDS, Records, RecordsChange};
@@ -33,6 +33,18 @@ impl Node {
     #[doc(hidden)]
     pub fn large_batch_bytes(&self) -> usize {
         self.shared.state.get().engine.large_batch_bytes()
+    }
+
+    /// The memory that the indexes of the stored keys take.
+    #[doc(hidden)]
+    pub fn index_bytes(&self) -> usize {
+        self.shared.state.get().engine.index_bytes()
+    }
+
+    /// The time before which the snapshots were opened that keep more than `bytes_max` of rows in memory, if any do.
+    #[doc(hidden)]
+    pub fn snapshots_keeping(&self, bytes_max: usize) -> Option<Instant> {
+        self.shared.state.get().engine.crowding_views(bytes_max)
     }
 
     async fn correct_memory_record(&self) {

@@ -31,7 +31,7 @@ pub(super) fn memory_of_value(value: &[u8]) -> usize {
 /// share for a key grows with the square of the key's length.
 fn memory_of_index(key: &[u8]) -> usize {
     const SHORT_BYTES_MAX: usize = 256;
-    (key.len().saturating_sub(SHORT_BYTES_MAX).pow(2) >> 10).min(4 * key.len())
+    (key.len().saturating_sub(SHORT_BYTES_MAX).pow(2) >> 8).min(12 * key.len())
 }
 
 /// When a key expires.

@@ -3,18 +3,26 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raftmap::front::HeldMemory;
+use raftmap::front::{HeldMemory, end_snapshots_before};
 use raftmap::memory::limit_bytes;
 use raftmap::node::Node;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use crate::refusal::Refusal;
 
 /// A client claims nothing for up to this much, so that small requests share no counter.
 pub(crate) const UNCOUNTED_BYTES_MAX: usize = 256 << 10;
 
+/// What the indexes of tables take beyond this part of the memory is missing from the pool.
+const INDEX_DIVISOR: usize = 64;
+
 /// Long enough for a large write that is ahead.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
+/// A new claim lets those that wait go first, so that a steady flow of replies cannot starve a large write. It does so only
+/// for this long, because they may wait for a slow reader.
+const YIELD_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a claim waits for slow scans that keep the rows of earlier large writes in memory.
+const SCANS_TIMEOUT: Duration = Duration::from_secs(5);
 const FLUSH_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 const FULL: Refusal = Refusal::new("OOM this server's memory for large commands and replies is full: retry");
@@ -44,8 +52,10 @@ impl Claim {
         let own = (limit_bytes(), self.node.identity().node());
         for (bytes, (memory_bytes, server)) in [(changed_bytes, self.node.least_memory()), (total_bytes, own)]
         {
-            if bytes > work_bytes_of(memory_bytes) {
-                let [limit, all] = [work_bytes_of(memory_bytes), memory_bytes].map(|bytes| bytes >> 20);
+            let excess_bytes = self.node.index_bytes().saturating_sub(memory_bytes / INDEX_DIVISOR);
+            let room_bytes = work_bytes_of(memory_bytes).saturating_sub(excess_bytes);
+            if bytes > room_bytes.max(UNCOUNTED_BYTES_MAX) {
+                let [limit, all] = [room_bytes, memory_bytes].map(|bytes| bytes >> 20);
                 let reason = format!(
                     "ERR a command, script or transaction can take up to {limit} MiB of memory, since server {server} \
                      has {all} MiB: nothing was changed; work in smaller batches, or give the servers more memory"
@@ -59,22 +69,24 @@ impl Claim {
     /// Raises the claim to `bytes`, or to the whole pool. Returns whether there was room, beside the rows of earlier large
     /// writes.
     pub(crate) fn raise(&self, bytes: usize) -> bool {
-        let bytes = bytes.min(work_bytes());
-        bytes <= self.held.bytes().max(UNCOUNTED_BYTES_MAX)
-            || self
-                .held
-                .hold(bytes + self.node.large_batch_bytes())
-                .and_then(|()| self.held.hold(bytes))
-                .is_ok()
+        let (bytes, held) = (bytes.min(work_bytes()), self.held.bytes());
+        if bytes <= held.max(UNCOUNTED_BYTES_MAX) {
+            return true;
+        }
+        if held == 0 && self.held.has_waiters() {
+            return false;
+        }
+        self.held.hold(bytes + self.node.large_batch_bytes()).and_then(|()| self.held.hold(bytes)).is_ok()
     }
 
     /// Releases the claim, and waits for `bytes`. It takes twice as much if that is free, so that a growing unit needs few
     /// attempts.
     pub(crate) async fn wait_for(&self, bytes: usize) -> Result<(), Refusal> {
         self.release();
-        let deadline = Instant::now() + WAIT_TIMEOUT;
+        let began = Instant::now();
+        let _timed_out = timeout(YIELD_TIMEOUT, self.held.yield_to_waiters()).await;
         loop {
-            let time = deadline.checked_duration_since(Instant::now()).ok_or(FULL)?;
+            let time = WAIT_TIMEOUT.checked_sub(began.elapsed()).ok_or(FULL)?;
             let unflushed = self.node.large_batch_bytes();
             let room = work_bytes().saturating_sub(unflushed);
             if room >= bytes.min(work_bytes()) {
@@ -87,6 +99,10 @@ impl Claim {
                     return Ok(());
                 }
                 self.release();
+            } else if began.elapsed() >= SCANS_TIMEOUT
+                && let Some(opened_before) = self.node.snapshots_keeping(work_bytes().saturating_sub(bytes))
+            {
+                end_snapshots_before(opened_before);
             }
             sleep(FLUSH_CHECK_INTERVAL).await;
         }

@@ -31,6 +31,7 @@ struct Reserved {
     /// When each reservation began, and its size. Oldest first.
     all: Vec<(Instant, usize)>,
     last_timeout: Option<Instant>,
+    is_short: bool,
 }
 
 /// What one read has of that memory.
@@ -69,6 +70,13 @@ impl ReadMemory {
         (read(), SHARE.take())
     }
 
+    /// While the process is short of memory, only one large read runs at a time.
+    pub fn set_short(&self, is_short: bool) {
+        if std::mem::replace(&mut self.reserved().is_short, is_short) != is_short {
+            self.released.notify_all();
+        }
+    }
+
     fn reserved(&self) -> MutexGuard<'_, Reserved> {
         self.reserved.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -77,8 +85,9 @@ impl ReadMemory {
         let _first = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
         let mut reserved = self.reserved();
         loop {
+            let bytes_max = if reserved.is_short { 0 } else { self.bytes_max };
             let (now, all) = (Instant::now(), &mut reserved.all);
-            if all.is_empty() || all.iter().map(|(_, bytes)| bytes).sum::<usize>() + bytes <= self.bytes_max {
+            if all.is_empty() || all.iter().map(|(_, bytes)| bytes).sum::<usize>() + bytes <= bytes_max {
                 all.push((now, bytes));
                 return (now, bytes);
             }

@@ -87,7 +87,7 @@ impl Cluster {
         let ready = fs::read(self.world.path(&format!("server-{id}/ready"))).unwrap();
         let ready: serde_json::Value = serde_json::from_slice(&ready).unwrap();
         let [redis, etcd] = ["redis", "etcd"].map(|port| ready[port].as_str().unwrap().to_owned());
-        Ports { client: self.world.client_address(id), redis, etcd }
+        Ports { is_slow: false, client: self.world.client_address(id), redis, etcd }
     }
 
     pub(super) async fn leader(&self) -> NodeId {

@@ -3,10 +3,13 @@
 mod cluster;
 mod requests;
 
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
 use raftmap_raft::NodeId;
 
 use self::cluster::Cluster;
-use self::requests::{Commands, at_once, command, script};
+use self::requests::{Commands, Ports, at_once, command, script};
 use crate::support::until;
 
 const ONLY: NodeId = NodeId(1);
@@ -141,7 +144,7 @@ async fn largest_writes(mib: usize, keys: usize, bytes: usize) {
         ("keys with a time to live", true, &|| expiring_keys(keys, 61)),
         ("the same with longer names", false, &|| expiring_keys(keys, 150)),
         ("the same with too long names", false, &|| expiring_keys(keys, 180)),
-        ("fewer with the longest names", false, &|| expiring_keys(mib * 25, 4096)),
+        ("fewer with the longest names", false, &|| expiring_keys(mib * 10, 4096)),
         ("a script with many strings", false, &|| repeat(million, "t[n] = ('x'):rep(1000) .. n")),
         ("a script that doubles a string", false, &|| repeat(40, "t[1] = t[1] and t[1] .. t[1] or 'x'")),
     ];
@@ -191,6 +194,49 @@ async fn largest_reads(mib: usize) {
         cluster.call(clients, path, &json).await;
     }
     cluster.read_in_transactions(3 * clients).await;
+}
+
+/// Slow readers keep the pools of all ports full, on all servers. The writes must still get their turn.
+async fn largest_writes_beside_readers(mib: usize, keys: usize) {
+    const RETRY_AFTER: Duration = Duration::from_millis(500);
+    let mut cluster = Cluster::start(&[mib; 3]).await;
+    cluster.store_values().await;
+    cluster.call(1, "/v3/kv/put", &format!(r#"{{"key":"YQ==","value":"{}"}}"#, "A".repeat(5_333_332))).await;
+    let read = |ports: &Ports, kind: usize| match kind % 4 {
+        0 => ports.http("/raftmap.v1.Map/Get", r#"{"keys":["dg=="]}"#, u64::MAX),
+        1 => ports.http("/v3/kv/range", r#"{"key":"YQ=="}"#, u64::MAX),
+        _ => ports.ask(&command("GET v")),
+    };
+    let members = command(&format!("ZADD z {}", each(keys, 36, "1 #")));
+    for write in [expiring_keys(keys, 61), members, expiring_keys(mib * 10, 4096)] {
+        let slow = |id| Ports { is_slow: true, ..cluster.ports(id) };
+        let all = Vec::from_iter(cluster.world.ids().into_iter().map(slow));
+        let (leader, is_done) = (cluster.ports(cluster.leader().await), AtomicBool::new(false));
+        let outcomes = at_once(mib / 8, |nth| {
+            let mut outcome = read(&all[nth % 3], nth);
+            if nth == 0 {
+                let reply = leader.ask(&write);
+                all.iter().for_each(|ports| drop(ports.ask(&command("EXISTS z"))));
+                is_done.store(true, Ordering::Relaxed);
+                return reply.map(|reply| format!("written{reply}"));
+            }
+            while !is_done.load(Ordering::Relaxed) {
+                std::thread::sleep(RETRY_AFTER);
+                outcome = read(&all[nth % 3], nth);
+            }
+            outcome
+        });
+        cluster.check(&format!("a write beside slow readers: {outcomes:.60?}")).await;
+        assert!(outcomes.iter().any(|outcome| outcome.starts_with("written:")), "{outcomes:?}");
+    }
+    cluster.crash().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "a long run: needs root, and an optimized program in RAFTMAP_BIN"]
+async fn the_largest_requests_of_all_ports_at_once() {
+    largest_writes_beside_readers(512, 250_000).await;
+    largest_writes_beside_readers(1024, 1_000_000).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,7 +8,12 @@ use std::time::Duration;
 /// A large write may wait for several others.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(600);
 
+/// A slow reader takes a step of this size after each pause. That is often enough not to count as stalled.
+const SLOW_STEP: (usize, Duration) = (512 << 10, Duration::from_millis(100));
+
 pub(super) struct Ports {
+    /// Whether responses are read at the pace of [`SLOW_STEP`].
+    pub(super) is_slow: bool,
     pub(super) client: String,
     pub(super) redis: String,
     pub(super) etcd: String,
@@ -44,6 +49,22 @@ fn connect(address: &str) -> io::Result<TcpStream> {
     Ok(socket)
 }
 
+struct Paced<'a> {
+    socket: &'a TcpStream,
+    is_slow: bool,
+    step_bytes: usize,
+}
+
+impl Read for Paced<'_> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if self.is_slow && self.step_bytes >= SLOW_STEP.0 {
+            std::thread::sleep(SLOW_STEP.1);
+            self.step_bytes = 0;
+        }
+        self.socket.read(buffer).inspect(|bytes| self.step_bytes += bytes)
+    }
+}
+
 fn line(input: &mut impl BufRead) -> io::Result<String> {
     input.lines().next().ok_or(io::ErrorKind::UnexpectedEof)?
 }
@@ -63,10 +84,14 @@ fn reply(input: &mut impl BufRead) -> io::Result<String> {
 }
 
 impl Ports {
+    fn input<'a>(&self, socket: &'a TcpStream) -> BufReader<Paced<'a>> {
+        BufReader::new(Paced { socket, is_slow: self.is_slow, step_bytes: 0 })
+    }
+
     /// Returns the first error, or else the first line of the last reply.
     pub(super) fn ask(&self, commands: &Commands) -> io::Result<String> {
         let socket = connect(&self.redis)?;
-        let mut input = BufReader::new(&socket);
+        let mut input = self.input(&socket);
         std::thread::scope(|scope| {
             // A client that reads nothing meanwhile would count as stalled. If the write fails, so does the read.
             scope.spawn(|| drop((&socket).write_all(&commands.bytes)));
@@ -89,7 +114,7 @@ impl Ports {
              content-length: {bytes}\r\n\r\n"
         );
         socket.write_all(&[head.as_bytes(), &prefix, json.as_bytes()].concat())?;
-        let mut input = BufReader::new(socket);
+        let mut input = self.input(&socket);
         let status = line(&mut input)?[9..12].to_owned();
         io::copy(&mut input.take(bytes_max), &mut io::sink()).map(|_| status)
     }

@@ -1,10 +1,14 @@
 //! How much memory the process may use. The sizes of caches and pools, and the defaults of some limits, follow it.
 
+mod pressure;
+
 use std::fs::read_to_string;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, LazyLock};
 
 use raftmap_state::ReadMemory;
+
+pub(crate) use self::pressure::{Pressure, Usage};
 
 /// From this limit on, caches and pools have their full size. It is also assumed if the system does not tell.
 const AMPLE_BYTES: usize = 2 << 30;
