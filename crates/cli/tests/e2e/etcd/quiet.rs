@@ -41,6 +41,8 @@ async fn stay_quiet(world: &mut World, writes: u32, disk_mib: u64) -> Duration {
             3600
         );
         if nth % 100 == 0 {
+            // The test's client has a deadline for a whole stream.
+            renewals = etcd.leases().lease_keep_alive().await.unwrap();
             peak = world.ids().into_iter().map(|id| disk_bytes(&world.data_dir(id))).fold(peak, u64::max);
             assert!(peak <= disk_mib << 20, "{} MiB after {} writes", peak >> 20, 2 * nth);
         }
