@@ -27,6 +27,9 @@ const DONE: u64 = 0;
 /// How often to kill processes that have not exited yet.
 const KILL_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The search for new processes takes at most this fraction of the time, so that messages do not pile up.
+const SEARCH_FRACTION: u32 = 100;
+
 /// A running guard. If this is dropped without [`Self::finish`], the guard terminates the command.
 pub(super) struct Guard {
     process: Child,
@@ -87,6 +90,7 @@ async fn guard() -> io::Result<()> {
     let pid = pid.ok_or_else(|| io::Error::other("not a PID"))?;
     let mut processes = Processes::new(pid);
     let mut kill_at = Moment::now() + Duration::from_millis(messages.read_u64_le().await?);
+    let mut search_at = Moment::now();
     loop {
         // Messages are written as a whole, so none is lost when the other branch is taken.
         tokio::select! {
@@ -95,7 +99,11 @@ async fn guard() -> io::Result<()> {
                 Ok(time_left) => {
                     kill_at = Moment::now() + Duration::from_millis(time_left);
                     // Once the command has exited, its children cannot be found.
-                    processes.update();
+                    if search_at <= Moment::now() {
+                        let began = Moment::now();
+                        processes.update();
+                        search_at = began + SEARCH_FRACTION * began.elapsed();
+                    }
                 }
                 Err(_) => break,
             },

@@ -168,7 +168,8 @@ fn a_lost_lock_is_a_failure_even_if_the_command_exits_cleanly() {
 fn a_lost_lock_ends_the_command_on_a_kernel_without_pidfds() {
     let one = OneServer::start();
     let old_kernel = ["strace", "-f", "-o/dev/null", "--inject=pidfd_open,pidfd_send_signal:error=ENOSYS"];
-    let mut lock = lock_with(&one, &old_kernel, &["--ttl", "4s", "--", "sleep", "100"]).spawn().unwrap();
+    // Under strace, SIGTERM can take a second to arrive.
+    let mut lock = lock_with(&one, &old_kernel, &["--ttl", "30s", "--", "sleep", "100"]).spawn().unwrap();
     wait_until("the lock is taken", || one.run("get l").code == Some(0));
     one.run("del l").text();
     assert_eq!(wait_exit(&mut lock).code(), Some(143));
