@@ -35,6 +35,11 @@ pub(crate) fn log_limit() {
     }
 }
 
+/// Whether the process is about to be killed for lack of memory. This takes some microseconds.
+pub fn is_exhausted() -> bool {
+    LIMIT.as_ref().and_then(|(bytes, _)| Usage::measure(*bytes)).is_some_and(Usage::is_exhausted)
+}
+
 /// The memory for reads on threads that may block.
 pub(crate) fn for_reads() -> &'static Arc<ReadMemory> {
     static READS: LazyLock<Arc<ReadMemory>> = LazyLock::new(|| ReadMemory::new(limit_bytes() / 8));

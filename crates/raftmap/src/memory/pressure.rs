@@ -43,6 +43,11 @@ impl Usage {
         }
     }
 
+    /// Whether the process has grown further, although the pressure has been critical.
+    pub(super) fn is_exhausted(self) -> bool {
+        self.free_bytes() < self.headroom_bytes() / 4
+    }
+
     /// The time until the next measurement. It is long for an idle server.
     pub(crate) fn valid_for(self) -> Duration {
         let ms = self.free_bytes().saturating_sub(self.headroom_bytes()) / GROWTH_BYTES_PER_MS;
@@ -68,13 +73,14 @@ mod tests {
             (100, 600, Pressure::None, 150),
             (401, 600, Pressure::Short, 5),
             (501, 600, Pressure::Critical, 5),
-            (700, 600, Pressure::Critical, 5),
+            (551, 600, Pressure::Critical, 5),
             (100, 16_000, Pressure::None, 1000),
             (15_000, 16_000, Pressure::None, 244),
             (15_500, 16_000, Pressure::Short, 5),
         ] {
             let usage = Usage { bytes: mib << 20, limit_bytes: limit_mib << 20 };
             assert_eq!((usage.pressure(), usage.valid_for().as_millis()), (pressure, ms), "{usage:?}");
+            assert_eq!(usage.is_exhausted(), mib == 551);
         }
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use raftmap::front::{HeldMemory, end_snapshots_before};
-use raftmap::memory::limit_bytes;
+use raftmap::memory::{is_exhausted, limit_bytes};
 use raftmap::node::Node;
 use tokio::time::{sleep, timeout};
 
@@ -47,7 +47,7 @@ impl Claim {
         Arc::new(Self { held, node: node.clone() })
     }
 
-    /// Checks that a unit can ever run: this server must have room for its `total_bytes`, and each member for its changes.
+    /// Checks that a unit can go on: this server must have room for its `total_bytes`, and each member for its changes.
     pub(super) fn check(&self, total_bytes: usize, changed_bytes: usize) -> Result<(), Refusal> {
         let own = (limit_bytes(), self.node.identity().node());
         for (bytes, (memory_bytes, server)) in [(changed_bytes, self.node.least_memory()), (total_bytes, own)]
@@ -63,7 +63,8 @@ impl Claim {
                 return Err(Refusal(reason.into()));
             }
         }
-        Ok(())
+        // Large requests that wait behind this unit hold their arguments, and cannot give way.
+        if total_bytes > work_bytes() / 4 && is_exhausted() { Err(FULL) } else { Ok(()) }
     }
 
     /// Raises the claim to `bytes`, or to the whole pool. Returns whether there was room, beside the rows of earlier large
