@@ -110,6 +110,7 @@ HEADLINES = (
     (Row("put-4096-bytes", "etcd client: puts of 4 KiB"), "etcd-port", "etcd"),
     (Row("updates", "Kubernetes updates with 10,000 watches"), "etcd-port", "etcd"),
     (Row("leader-killed", "pause of writes when the leader is killed", " ms"), "etcd-port", "etcd"),
+    (Row("leader-paused", "pause of writes when the leader hangs", " ms"), "etcd-port", "etcd"),
     (Row("put-1-of-128", "Redis client: `SET`, synced on two servers"), "redis-port", "redis"),
     (Row("get-1-of-128", "`GET`"), "redis-port", "redis"),
     (Row("bullmq", "BullMQ jobs"), "redis-port", "redis"),

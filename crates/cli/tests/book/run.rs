@@ -108,6 +108,8 @@ impl<'a> Running<'a> {
         for step in steps {
             let at = page.place(step.line);
             let command = with_program(&step.command).replace("cargo run -- ", "raftmap ");
+            // The README's second command would start this test suite again.
+            let command = command.replace("cargo test --workspace", "true");
             let command = self.indexes.to_real(&command).map_err(|reason| format!("{at}: {reason}"))?;
             let began = Instant::now();
             let result = self.session.run(&self.ports.allocate(&command));
