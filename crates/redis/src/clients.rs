@@ -7,12 +7,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raftmap::node::NodeId;
+use raftmap_redis_data::command::{is, wrong_number};
+use raftmap_redis_data::refusal::{Refusal, SYNTAX};
+use raftmap_redis_data::request::integer;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use crate::command::{is, wrong_number};
-use crate::refusal::{Refusal, SYNTAX};
-use crate::request::integer;
 
 /// Each server takes the IDs of its clients from a range of its own. All are below 2⁵³, so that JavaScript and Lua
 /// represent them exactly.

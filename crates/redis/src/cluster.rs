@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use raftmap::ReadAndWrite;
 use raftmap::node::{Node, NodeId, RedisServer};
+use raftmap_redis_data::refusal::Refusal;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::primary_names::PrimaryNames;
 use crate::pubsub::Broker;
-use crate::refusal::Refusal;
 
 /// How long a server must be unable to serve requests before its clients are disconnected. A slightly slow election
 /// should not disconnect them.

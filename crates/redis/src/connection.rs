@@ -27,6 +27,9 @@ use futures::future::Either;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use raftmap::front::{AcceptedConnection, Io};
+use raftmap_redis_data::refusal::OUT_OF_MEMORY;
+use raftmap_redis_data::reply::{Reply, Version};
+use raftmap_redis_data::request::{Request, RequestError, Requests};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -37,14 +40,10 @@ use self::habit::Habit;
 use self::queued::{Queued, Watched};
 use self::subscribed::Subscribed;
 use crate::clients::Listed;
-use crate::limits::MEMORY_TIMEOUT;
 use crate::map::Map;
 use crate::memory::Claim;
 use crate::pubsub::Queue;
-use crate::refusal::OUT_OF_MEMORY;
 use crate::relay::Answers;
-use crate::reply::{Reply, Version};
-use crate::request::{Request, RequestError, Requests};
 use crate::sentinel::ClientRoute;
 use crate::shared::Shared;
 
@@ -52,6 +51,9 @@ use crate::shared::Shared;
 const BATCH_REQUESTS_MAX: usize = 1024;
 /// The minimum free space in the receive buffer.
 const READ_BYTES: usize = 16 << 10;
+/// How long a request waits for the memory of its arguments. Stalled clients give way sooner, but large writes may be
+/// ahead of it.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The state of one connection.
 pub(crate) struct Connection<'a> {

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use raftmap::node::Node;
 use raftmap::users::Rights;
+use raftmap_redis_data::limits::Limits;
+use raftmap_redis_data::refusal::Refusal;
+use raftmap_redis_data::source::DATABASES;
 use tokio::task::JoinSet;
 
-use crate::limits::Limits;
 use crate::map::{FreshViews, Map, MapError};
-use crate::refusal::Refusal;
-use crate::source::DATABASES;
 
 /// Clones share the maps.
 #[derive(Clone)]

@@ -1,11 +1,11 @@
 //! Checks the parsers with arbitrary input, for `raftmap-fuzz`. A failed check panics.
 
 use bytes::BytesMut;
+use raftmap_redis_data::collection::Type;
+use raftmap_redis_data::dump::{Item, Reader};
+use raftmap_redis_data::reply::{Reply, Version};
+use raftmap_redis_data::request::{Request, Requests};
 
-use crate::collection::Type;
-use crate::dump::{Item, Reader};
-use crate::reply::{Reply, Version};
-use crate::request::{Request, Requests};
 use crate::script::round_trip;
 
 /// The requests in some bytes that arrive in parts of this size, and whether an error follows them.

@@ -4,11 +4,11 @@ use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use raftmap_redis_data::command::is;
+use raftmap_redis_data::reply::Reply;
 
 use crate::cluster::Primary;
-use crate::command::is;
 use crate::key_count::{DatabaseKeys, key_count};
-use crate::reply::Reply;
 use crate::sentinel::{ClientRoute, info_lines};
 use crate::server::VERSION;
 use crate::shared::Shared;

@@ -13,9 +13,7 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `request`, `reply` | the protocol, versions 2 and 3 |
 //! | `connection` | one client: its requests in order, transactions and subscriptions |
-//! | `limits` | how large values and writes may be |
 //! | `memory` | the pool for what commands build while they run |
 //! | `password`, `plaintext` | the password and the limits on guessing it; the error for clients without TLS |
 //! | `shared` | the state that all connections share |
@@ -23,10 +21,6 @@
 //! | `run` | runs commands in steps that many clients share, and lets blocked ones wait |
 //! | `relay` | forwards them to the leader, and shares subscribers and clients among all servers |
 //! | `timers`, `upkeep` | later work: expiring fields, large removals, receipts |
-//! | `command` | the table of commands, and those on keys, which change a `draft` |
-//! | `collection` | how all types but strings are stored |
-//! | `hyperloglog` | the strings that `PFADD` changes |
-//! | `dump` | reads the dump files of Redis, and encodes values for imports |
 //! | `databases`, `map`, `source` | which map of the cluster a database is, and how it is read and written |
 //! | `scan` | keys in order: `SCAN`, `KEYS`, `DBSIZE` |
 //! | `pubsub` | published messages and keyspace notifications |
@@ -35,40 +29,25 @@
 //! | `clients` | the connected clients |
 //! | `cluster` | whether this server can serve requests, and which server is the primary |
 //! | `sentinel`, `primary_names`, `slots` | how clients with Sentinels, or in cluster mode, find the primary |
-//! | `number`, `decimal`, `glob`, `codec` | floating-point numbers, decimal sums, patterns, byte strings |
 //!
 //! This is not a cache: nothing is evicted, and each write is synced on a majority.
 
 mod clients;
 mod cluster;
-mod codec;
-mod collection;
-mod command;
 mod connection;
 mod databases;
-mod decimal;
-mod draft;
-#[doc(hidden)]
-pub mod dump;
 #[doc(hidden)]
 pub mod fuzz;
-mod glob;
-mod hyperloglog;
 mod info;
 mod key_count;
-mod limits;
 mod map;
 mod memory;
-mod number;
 mod password;
 mod plaintext;
 mod primary_names;
 mod pubsub;
 mod receipts;
-mod refusal;
 mod relay;
-mod reply;
-mod request;
 mod run;
 mod scan;
 mod script;
@@ -76,9 +55,7 @@ mod sentinel;
 mod server;
 mod shared;
 mod slots;
-mod source;
 mod stats;
-mod timers;
 mod unit;
 mod upkeep;
 
@@ -89,19 +66,23 @@ use std::time::Duration;
 
 use raftmap::front::{ConnectionAcceptor, Io, OpenPort};
 use raftmap::node::Node;
+#[expect(deprecated, reason = "released programs may use it")]
+pub use raftmap_redis_data::collection::hash_of;
+pub use raftmap_redis_data::collection::{Kind, SORTED_MEMBER_BYTES_MAX, encode_collection, encode_score};
+#[doc(hidden)]
+pub use raftmap_redis_data::dump;
+use raftmap_redis_data::limits::Limits;
+pub use raftmap_redis_data::source::{DATABASES, map_of_database};
+use raftmap_redis_data::{command, draft, limits, number, refusal, reply, request, source};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tracing::debug;
+use tracing::{debug, warn};
 
 use self::clients::Clients;
 use self::cluster::Cluster;
-#[expect(deprecated, reason = "released programs may use it")]
-pub use self::collection::hash_of;
-pub use self::collection::{Kind, SORTED_MEMBER_BYTES_MAX, encode_collection, encode_score};
 use self::connection::Connection;
 use self::databases::Databases;
-use self::limits::Limits;
 pub use self::password::RedisPassword;
 use self::pubsub::Broker;
 use self::receipts::Receipts;
@@ -112,7 +93,6 @@ use self::script::Scripts;
 use self::sentinel::ClientRoute;
 use self::server::Server;
 use self::shared::{Purpose, Shared};
-pub use self::source::{DATABASES, map_of_database};
 use self::stats::Stats;
 
 /// The interval in which the rate of commands is measured.
@@ -148,12 +128,13 @@ pub struct RedisPortOptions {
 
 impl RedisPortOptions {
     fn limits(&self) -> io::Result<Limits> {
-        let default = Limits::default();
+        let default = Limits::for_memory(raftmap::memory::limit_bytes());
         let value_bytes_max = self.value_bytes_max.unwrap_or(default.value_bytes_max);
         let limits = Limits {
             value_bytes_max,
             write_bytes_max: self.write_bytes_max.unwrap_or(default.write_bytes_max.max(value_bytes_max)),
             write_keys_max: self.write_keys_max.unwrap_or(default.write_keys_max),
+            ..default
         };
         limits.check().map(|()| limits).map_err(|reason| io::Error::new(io::ErrorKind::InvalidInput, reason))
     }
@@ -235,7 +216,13 @@ impl RedisPort {
         let drain_timeout = acceptor.drain_timeout();
         let stop = CancellationToken::new();
         let limits = options.limits()?;
-        limits.warn_beyond_memory();
+        // Earlier releases accepted such settings, so they do not keep a server from starting.
+        for setting in limits.settings_beyond_memory() {
+            warn!(
+                setting,
+                "the largest writes that this setting allows are refused: give the server more memory"
+            );
+        }
         let databases = Databases::new(node, limits, acceptor.request_timeout());
         let shared = Arc::new(Shared {
             purpose,

@@ -2,10 +2,9 @@
 
 use std::io;
 
+use raftmap_redis_data::request::Requests;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-
-use crate::request::Requests;
 
 const NEEDS_TLS: &[u8] =
     b"-ERR this port requires TLS: connect with rediss:// or redis-cli --tls, or start the \

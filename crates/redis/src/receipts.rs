@@ -1,14 +1,14 @@
-//! Deletes the [receipts](crate::timers) of items that have reached their clients.
+//! Deletes the [receipts](raftmap_redis_data::timers) of items that have reached their clients.
 
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftmap_redis_data::timers::RECEIPT_MS;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
 use crate::databases::Databases;
 use crate::map::MapError;
-use crate::timers::RECEIPT_MS;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How many are deleted at once.

@@ -6,19 +6,20 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 use raftmap::users::MapRights;
 use raftmap_client::{Client, Entry, Scan};
+use raftmap_redis_data::collection::Type;
+use raftmap_redis_data::command::{Outcome, is};
+use raftmap_redis_data::glob::{matches, prefix};
+use raftmap_redis_data::limits::ReplyLimit;
+use raftmap_redis_data::memory::Share;
+use raftmap_redis_data::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
+use raftmap_redis_data::reply::Reply;
+use raftmap_redis_data::request::integer;
+use raftmap_redis_data::source::DATABASES;
+use raftmap_redis_data::timers::is_timer;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::collection::Type;
-use crate::command::{Outcome, is};
-use crate::glob::{matches, prefix};
-use crate::limits::ReplyLimit;
 use crate::map::{Map, MapError};
 use crate::memory::{Claim, work_bytes};
-use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
-use crate::reply::Reply;
-use crate::request::integer;
-use crate::source::DATABASES;
-use crate::timers::is_timer;
 
 /// The maximum number of cached cursors, and the maximum size of their keys. Any other cursor needs a search.
 const CURSORS_MAX: usize = 1 << 18;

@@ -4,11 +4,11 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use raftmap::node::RedisServer;
+use raftmap_redis_data::command::{Outcome, is};
+use raftmap_redis_data::refusal::Refusal;
+use raftmap_redis_data::reply::Reply;
 
 use crate::cluster::{Cluster, Primary};
-use crate::command::{Outcome, is};
-use crate::refusal::Refusal;
-use crate::reply::Reply;
 use crate::shared::Shared;
 
 /// How a client has reached this server: the name for which it checked the certificate, or else the address.

@@ -5,11 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-
-use crate::command::{COMMANDS, Command, Outcome, is, wrong_number};
-use crate::glob::matches;
-use crate::refusal::{Refusal, SYNTAX};
-use crate::reply::{OK, Reply};
+use raftmap_redis_data::command::{COMMANDS, Command, Outcome, is, wrong_number};
+use raftmap_redis_data::glob::matches;
+use raftmap_redis_data::refusal::{Refusal, SYNTAX};
+use raftmap_redis_data::reply::{OK, Reply};
 
 /// The Redis version whose commands are supported. Clients do not use features of later versions.
 pub(crate) const VERSION: &str = "7.2.0";

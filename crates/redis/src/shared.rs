@@ -3,13 +3,13 @@
 use std::sync::Arc;
 
 use raftmap::front::{AcceptedConnection, ConnectionAcceptor};
+use raftmap_redis_data::limits::Limits;
 use tokio_util::sync::CancellationToken;
 
 use crate::clients::Clients;
 use crate::cluster::Cluster;
 use crate::databases::Databases;
 use crate::key_count::KeyCount;
-use crate::limits::Limits;
 use crate::memory::Claim;
 use crate::password::RedisPassword;
 use crate::pubsub::Broker;

@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 
 use bytes::Bytes;
 use raftmap::node::{NodeId, RedisServer};
+use raftmap_redis_data::command::{Outcome, is, wrong_number};
+use raftmap_redis_data::refusal::{Refusal, SYNTAX};
+use raftmap_redis_data::reply::Reply;
 
 use crate::cluster::{Cluster, Primary};
-use crate::command::{Outcome, is, wrong_number};
-use crate::refusal::{Refusal, SYNTAX};
-use crate::reply::Reply;
 use crate::sentinel::ClientRoute;
 
 const SLOTS: u16 = 16_384;

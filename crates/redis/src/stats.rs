@@ -7,8 +7,7 @@ use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
 use raftmap::api::Code;
-
-use crate::command::COMMANDS;
+use raftmap_redis_data::command::COMMANDS;
 
 /// The maximum number of different error codes to count. Scripts can make up any.
 const ERROR_CODES_MAX: usize = 128;
@@ -124,7 +123,7 @@ impl Stats {
 
     /// The lines of the section `Commandstats`.
     pub(crate) fn command_lines(&self) -> Vec<String> {
-        let line = |command: &crate::command::Command| {
+        let line = |command: &raftmap_redis_data::command::Command| {
             let stats = self.commands.get(command.name)?;
             let load = |count: &AtomicU64| count.load(Ordering::Relaxed);
             let (calls, failed, time_us) = (load(&stats.calls), load(&stats.failed), load(&stats.time_us));

@@ -1,14 +1,14 @@
-//! Runs the [timers](crate::timers) that are due, and puts back items that were not delivered.
+//! Runs the [timers](raftmap_redis_data::timers) that are due, and puts back items that were not delivered.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftmap_redis_data::reply::Reply;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use crate::map::{Map, MapError};
-use crate::reply::Reply;
 use crate::run::{self, Origin};
 use crate::shared::Shared;
 use crate::unit::{Task, Unit};

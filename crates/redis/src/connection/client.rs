@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftmap::users::Rights;
+use raftmap_redis_data::command::{Outcome, is, wrong_number};
+use raftmap_redis_data::refusal::{NO_PERMISSION, NOT_AN_INTEGER, Refusal, SYNTAX};
+use raftmap_redis_data::reply::{OK, Reply};
+use raftmap_redis_data::request::integer;
 use tokio::time::Instant;
 
 use super::Connection;
 use crate::clients::{ClientFilter, ClientState};
-use crate::command::{Outcome, is, wrong_number};
 use crate::pubsub::TopicKind;
-use crate::refusal::{NO_PERMISSION, NOT_AN_INTEGER, Refusal, SYNTAX};
-use crate::reply::{OK, Reply};
-use crate::request::integer;
 use crate::slots;
 
 /// The name that StackExchange.Redis uses in its client name or library name.

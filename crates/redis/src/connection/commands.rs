@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftmap::users::Rights;
+use raftmap_redis_data::command::{ConnectionCommand, Outcome, is};
+use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal, SYNTAX};
+use raftmap_redis_data::reply::{OK, Reply};
+use raftmap_redis_data::request::integer;
+use raftmap_redis_data::source::database_of;
 
 use super::Connection;
-use crate::command::{ConnectionCommand, Outcome, is};
 use crate::map::MapError;
 use crate::pubsub::TopicKind;
-use crate::refusal::{NO_PERMISSION, Refusal, SYNTAX};
-use crate::reply::{OK, Reply};
-use crate::request::integer;
 use crate::scan::{self, KeyFilter};
-use crate::source::database_of;
 use crate::{databases, info, script, sentinel, server};
 
 impl Connection<'_> {

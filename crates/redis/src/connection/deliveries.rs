@@ -22,7 +22,7 @@ const PROBE_AFTER: Duration = Duration::from_secs(10);
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// A connection with receipts breaks if what it has sent is not acknowledged within this time.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// So a reply has arrived after this one, which is well below [`crate::timers::RECEIPT_MS`].
+/// So a reply has arrived after this one, which is well below [`raftmap_redis_data::timers::RECEIPT_MS`].
 const ACKNOWLEDGED_AFTER: Duration = Duration::from_secs(6);
 /// A client that has closed its connection before a reply arrives resets it within this time.
 const RESET_WITHIN: Duration = Duration::from_millis(500);

@@ -3,17 +3,18 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftmap::api::Code;
 use raftmap::users::Rights;
+use raftmap_redis_data::command::{self, Command, ConnectionCommand as Of, Run, is};
+use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal};
+use raftmap_redis_data::reply::Reply;
+use raftmap_redis_data::request::Request;
+use raftmap_redis_data::source::{database_of, map_of_database};
 
 use super::Connection;
 use super::pipeline::{Planned, ReplyKind};
-use crate::command::{self, Command, ConnectionCommand as Of, Run, is};
 use crate::map::MapError;
 use crate::pubsub::TopicKind;
-use crate::refusal::{NO_PERMISSION, Refusal};
-use crate::reply::Reply;
-use crate::request::Request;
-use crate::source::{database_of, map_of_database};
 use crate::unit::{Step, Task, Unit};
 use crate::{databases, script};
 
@@ -46,7 +47,7 @@ impl<'a> Connection<'a> {
             self.is_select_refused = planned.is_err() && !keeps_database;
         }
         Ok(planned.unwrap_or_else(|refusal| {
-            if let Some(code) = refusal.of_rights() {
+            if let Some(code) = audit_code(&refusal) {
                 self.accepted.refused(name, code, &refusal.0);
             }
             Planned::Reply(Reply::Error(refusal.0))
@@ -183,5 +184,14 @@ impl<'a> Connection<'a> {
             }
             Run::Connection(of) => of.needs_ready_server(),
         }
+    }
+}
+
+/// The code for the audit log, if the error belongs there.
+fn audit_code(refusal: &Refusal) -> Option<Code> {
+    match refusal.0.split(' ').next() {
+        Some("NOPERM") => Some(Code::Denied),
+        Some("NOAUTH" | "WRONGPASS") => Some(Code::Unauthenticated),
+        _ => None,
     }
 }

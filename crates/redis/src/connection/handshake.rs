@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use raftmap::api::{Code, Failure};
 use raftmap::users::Token;
+use raftmap_redis_data::command::{ConnectionCommand, Outcome, is};
+use raftmap_redis_data::refusal::{Refusal, SYNTAX};
+use raftmap_redis_data::reply::{OK, Reply, Version};
+use raftmap_redis_data::request::integer;
 
 use super::Connection;
 use super::client::client_name;
-use crate::command::{ConnectionCommand, Outcome, is};
 use crate::password::Verdict;
-use crate::refusal::{Refusal, SYNTAX};
-use crate::reply::{OK, Reply, Version};
-use crate::request::integer;
 
 const WRONG_PASSWORD: Refusal = Refusal::new("WRONGPASS invalid username-password pair or user is disabled.");
 const NOT_A_TOKEN: Refusal = Refusal::new(

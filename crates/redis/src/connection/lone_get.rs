@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftmap::front::Io;
+use raftmap_redis_data::command::{self, Command, is};
+use raftmap_redis_data::reply::Reply;
+use raftmap_redis_data::request::Request;
 
 use super::measured::Measured;
 use super::{Connection, ConnectionEnd};
-use crate::command::{self, Command, is};
 use crate::map::MapError;
-use crate::reply::Reply;
-use crate::request::Request;
 use crate::run;
 use crate::unit::{Step, Task, Unit};
 

@@ -4,8 +4,8 @@ use std::time::Instant;
 
 use raftmap::api::Code;
 use raftmap::front::{AcceptedConnection, RunningRequest};
+use raftmap_redis_data::reply::Reply;
 
-use crate::reply::Reply;
 use crate::stats::{Stats, metric_of};
 
 /// Requests that run together. Consecutive requests with the same command are counted together.

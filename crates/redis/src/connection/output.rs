@@ -7,12 +7,12 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use futures::FutureExt;
 use raftmap::front::Io;
+use raftmap_redis_data::reply::Reply;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until};
 use tracing::info;
 
 use super::{Connection, READ_BYTES};
-use crate::reply::Reply;
 
 /// How long a client may take to read a reply before it is disconnected.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);

@@ -4,10 +4,9 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use foldhash::HashMap;
-
-use crate::command::{Command, ConnectionCommand};
-use crate::draft::KeyState;
-use crate::refusal::Refusal;
+use raftmap_redis_data::command::{Command, ConnectionCommand};
+use raftmap_redis_data::draft::KeyState;
+use raftmap_redis_data::refusal::Refusal;
 
 /// The commands of a transaction that use no keys, each with the number of steps before it.
 pub(super) type KeylessCommands = VecDeque<(usize, ConnectionCommand, Vec<Bytes>)>;

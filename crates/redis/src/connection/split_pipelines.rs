@@ -7,12 +7,12 @@ use std::io;
 use bytes::BytesMut;
 use futures::FutureExt;
 use raftmap::front::Io;
+use raftmap_redis_data::command;
+use raftmap_redis_data::request::{Request, RequestError};
 use tokio::io::AsyncReadExt;
 use tokio::time::{Instant, timeout_at};
 
 use super::{BATCH_REQUESTS_MAX, Connection, READ_BYTES};
-use crate::command;
-use crate::request::{Request, RequestError};
 
 /// The wait is at most this fraction of the time of a commit.
 const WAIT_DIVISOR: u32 = 8;

@@ -5,15 +5,15 @@ use std::io;
 use bytes::Bytes;
 use raftmap::front::Io;
 use raftmap::users::Rights;
+use raftmap_redis_data::command::Outcome;
+use raftmap_redis_data::refusal::NO_PERMISSION;
+use raftmap_redis_data::reply::{Reply, Version};
 use tracing::info;
 
 use super::Connection;
 use crate::cluster::Primary;
-use crate::command::Outcome;
 use crate::map::MapError;
 use crate::pubsub::{self, Message, Numbers, Topic, TopicKind};
-use crate::refusal::NO_PERMISSION;
-use crate::reply::{Reply, Version};
 
 /// About how much is sent at once. Larger messages are sent in parts, so that no subscriber needs a copy of all.
 const SEND_BYTES: usize = 256 << 10;
@@ -62,7 +62,7 @@ impl Connection<'_> {
     ) -> Result<Outcome, MapError> {
         // Copies, since slices would keep the buffer of the request.
         let topics: Vec<Topic> = names.iter().map(|name| kind.named(Bytes::copy_from_slice(name))).collect();
-        if !topics.iter().all(|topic| topic.is_readable_by(rights)) {
+        if !topics.iter().all(|topic| topic.is_readable(|key| rights.read().contains(key))) {
             return Ok(Err(NO_PERMISSION));
         }
         // A server that lags must not deliver what was published before. Announcements of a new primary, for clients of
@@ -153,7 +153,10 @@ impl Connection<'_> {
             if !self.topics.names(message.topic.kind).contains(&message.topic.name) {
                 continue;
             }
-            if !rights.as_ref().is_some_and(|rights| message.topic.is_readable_by(rights)) {
+            if !rights
+                .as_ref()
+                .is_some_and(|rights| message.topic.is_readable(|key| rights.read().contains(key)))
+            {
                 info!(address = %self.address, "closing a Redis connection: its user may not read what it is subscribed to");
                 return Ok(false);
             }

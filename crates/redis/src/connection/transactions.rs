@@ -5,18 +5,18 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use raftmap::users::Rights;
+use raftmap_redis_data::command::{Command, ConnectionCommand as Of, Outcome, Run};
+use raftmap_redis_data::limits::WORD_BYTES;
+use raftmap_redis_data::refusal::Refusal;
+use raftmap_redis_data::reply::{OK, Reply};
+use raftmap_redis_data::source::database_of;
 
 use super::Connection;
 use super::pipeline::{Planned, ReplyKind};
 use super::queued::{KeylessCommands, Queued};
-use crate::command::{Command, ConnectionCommand as Of, Outcome, Run};
-use crate::limits::WORD_BYTES;
 use crate::map::{Map, MapError};
-use crate::refusal::Refusal;
-use crate::reply::{OK, Reply};
 use crate::run::{self, Origin};
 use crate::script;
-use crate::source::database_of;
 use crate::unit::{Step, Task, Unit};
 
 /// Other clients are served after so many commands of a transaction have been prepared.

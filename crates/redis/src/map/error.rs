@@ -2,8 +2,7 @@
 
 use raftmap::api::{self, Failure, FailureOutcome};
 use raftmap_client::{Code, Error};
-
-use crate::refusal::Refusal;
+use raftmap_redis_data::refusal::Refusal;
 
 #[derive(Clone, Debug)]
 pub(crate) enum MapError {

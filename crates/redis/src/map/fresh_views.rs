@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 use raftmap::api::{Call, Failure, ReadOptions};
 use raftmap::node::{Node, StateView};
+use raftmap_redis_data::refusal::Refusal;
 use tokio::sync::oneshot;
 
 use super::MapError;
-use crate::refusal::Refusal;
 
 type Reader = oneshot::Sender<Result<StateView, Failure>>;
 

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use raftmap::ReadAndWrite;
 use raftmap::node::StateView;
 use raftmap::state::{KeyHead, MapId};
+use raftmap_redis_data::collection::Type;
+use raftmap_redis_data::reply::Reply;
 
 use super::{Map, MapError, Snapshot};
-use crate::collection::Type;
-use crate::reply::Reply;
 use crate::unit::{Direct, Task, Unit};
 
 /// For more, a draft checks the limit of replies, and divides the work.

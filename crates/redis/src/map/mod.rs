@@ -18,17 +18,17 @@ use raftmap::state::MapName;
 use raftmap::users::{MapRights, Rights};
 use raftmap_client::{Client, Code};
 use raftmap_raft::LogIndex;
+use raftmap_redis_data::collection::Type;
+use raftmap_redis_data::command::Command;
+use raftmap_redis_data::draft::{Draft, KeyState};
+use raftmap_redis_data::limits::Limits;
+use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal};
+use raftmap_redis_data::source::{Source, ViewSource, map_of_database};
+use raftmap_redis_data::timers::{self, is_timer};
 
 pub(crate) use self::error::MapError;
 pub(crate) use self::fresh_views::FreshViews;
 pub(crate) use self::write::Committed;
-use crate::collection::Type;
-use crate::command::Command;
-use crate::draft::{Draft, KeyState};
-use crate::limits::Limits;
-use crate::refusal::{NO_PERMISSION, Refusal};
-use crate::source::{Source, ViewSource, map_of_database};
-use crate::timers::{self, is_timer};
 
 /// How many keys are deleted in one request, if the cluster cannot remove all at once.
 const DELETE_BATCH: usize = 1000;

@@ -16,10 +16,10 @@ use raftmap::state::{
 };
 use raftmap_client::{self as client, Code};
 use raftmap_raft::LogIndex;
+use raftmap_redis_data::refusal::Refusal;
 use tokio::time::sleep;
 
 use super::{Map, MapError, Snapshot};
-use crate::refusal::Refusal;
 
 /// How long to wait until all servers of a new cluster know each other, and the pause between two attempts.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);

@@ -5,11 +5,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use raftmap::node::{MessageFeed, Node};
 use raftmap::state::Fed;
+use raftmap_redis_data::topic::{Topic, TopicKind};
 
 use super::counts::Counts;
 use super::queue::Queue;
 use super::subscribers::Subscribers;
-use super::topic::{Topic, TopicKind};
 
 /// The messages of this many writes of the largest size can wait for subscribers, but with ample memory at least so
 /// many bytes.

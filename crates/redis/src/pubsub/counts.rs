@@ -3,8 +3,8 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use raftmap_redis_data::topic::{Audience, Topic, TopicKind};
 
-use super::topic::{Topic, TopicKind};
 use super::topic_map::TopicMap;
 
 #[derive(Default)]
@@ -25,11 +25,6 @@ impl Counts {
         }
     }
 
-    /// How often a message to this channel is delivered.
-    pub(crate) fn receivers(&self, channel: &Topic) -> usize {
-        self.topics().matching(channel).map(|(_, count)| count).sum()
-    }
-
     pub(super) fn subscribers(&self, topic: &Topic) -> usize {
         self.topics().get(topic).copied().unwrap_or(0)
     }
@@ -40,5 +35,11 @@ impl Counts {
 
     pub(super) fn names(&self, kind: TopicKind) -> Vec<Bytes> {
         self.topics().of_kind(kind).keys().map(|topic| topic.name.clone()).collect()
+    }
+}
+
+impl Audience for Counts {
+    fn receivers(&self, channel: &Topic) -> usize {
+        self.topics().matching(channel).map(|(_, count)| count).sum()
     }
 }

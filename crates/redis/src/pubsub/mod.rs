@@ -3,7 +3,6 @@
 //!
 //! | module | task |
 //! |---|---|
-//! | `topic` | channels, patterns and shard channels, and their keys in the map |
 //! | `topic_map` | finds the topics that match a channel |
 //! | `subscribers` | decides which connections of this server get a change |
 //! | `queue` | the messages that wait for a connection |
@@ -15,11 +14,11 @@ mod counts;
 mod queue;
 mod report;
 mod subscribers;
-mod topic;
 mod topic_map;
+
+pub(crate) use raftmap_redis_data::topic::{Topic, TopicKind};
 
 pub(crate) use self::broker::Broker;
 pub(crate) use self::counts::Counts;
 pub(crate) use self::queue::{Message, Queue};
 pub(crate) use self::report::{Numbers, report};
-pub(crate) use self::topic::{Topic, TopicKind};

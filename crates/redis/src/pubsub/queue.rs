@@ -5,9 +5,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use raftmap_redis_data::topic::Topic;
 use tokio::sync::Notify;
-
-use super::topic::Topic;
 
 /// A queue can always hold this much. It can hold more while the [`Backlog`] has room.
 const QUEUE_BYTES: usize = 32 << 20;

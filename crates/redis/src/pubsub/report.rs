@@ -2,13 +2,13 @@
 
 use bytes::Bytes;
 use raftmap::users::Rights;
+use raftmap_redis_data::command::{Outcome, wrong_number};
+use raftmap_redis_data::glob::matches;
+use raftmap_redis_data::refusal::Refusal;
+use raftmap_redis_data::reply::Reply;
+use raftmap_redis_data::topic::TopicKind;
 
 use super::counts::Counts;
-use super::topic::TopicKind;
-use crate::command::{Outcome, wrong_number};
-use crate::glob::matches;
-use crate::refusal::Refusal;
-use crate::reply::Reply;
 
 const HELP: [&str; 6] = [
     "PUBSUB describes the subscriptions at all servers:",

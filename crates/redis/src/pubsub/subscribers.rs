@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftmap::state::{ChangeCause, MapChange};
+use raftmap_redis_data::timers::is_timer;
+use raftmap_redis_data::topic::{PRIMARY_CHANNEL, Topic, TopicKind};
 
 use super::queue::{Backlog, Queue};
-use super::topic::{PRIMARY_CHANNEL, Topic, TopicKind};
 use super::topic_map::TopicMap;
-use crate::timers::is_timer;
 
 const KEYSPACE_CHANNEL: &[u8] = b"__keyspace@0__:";
 const KEYEVENT_CHANNEL: &[u8] = b"__keyevent@0__:";
@@ -164,7 +164,7 @@ mod tests {
     fn keyspace_notifications_require_their_prefix_and_leave_out_timers() {
         let (mut subscribers, queues) = subscribed([(Pattern, "*"), (Pattern, "__key*")]);
         subscribers.deliver(&change(11, ChangeCause::Put, "a"));
-        subscribers.deliver(&change(12, ChangeCause::Put, crate::timers::new_receipt(0)));
+        subscribers.deliver(&change(12, ChangeCause::Put, raftmap_redis_data::timers::new_receipt(0)));
         assert_eq!(queues.clone().map(payloads), ["", "set a"]);
         subscribers.lose(Topic::is_keyspace_notification);
         assert_eq!(queues.map(|queue| queue.has_gap()), [false, true]);

@@ -3,9 +3,8 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
-
-use super::topic::{Topic, TopicKind};
-use crate::glob::{matches, prefix};
+use raftmap_redis_data::glob::{matches, prefix};
+use raftmap_redis_data::topic::{Topic, TopicKind};
 
 #[derive(Default)]
 pub(super) struct TopicMap<V> {

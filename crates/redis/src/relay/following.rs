@@ -7,6 +7,7 @@ use std::time::Duration;
 use raftmap::ReadAndWrite;
 use raftmap::node::{Node, NodeId};
 use raftmap::state::LEVEL_OF_QUEUES;
+use raftmap_redis_data::memory::Share;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;

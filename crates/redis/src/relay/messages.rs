@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes};
+use raftmap_redis_data::codec::{put_len, take_each, take_u64};
+use raftmap_redis_data::source::DATABASES;
 
 use super::results::{put_result, take_result};
 use super::units::{Receiver, Sender};
-use crate::codec::{put_len, take_each, take_u64};
-use crate::source::DATABASES;
 use crate::unit::{Key, Unit, UnitResult};
 
 const RUN: u8 = 1;

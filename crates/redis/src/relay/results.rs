@@ -1,11 +1,11 @@
 //! The encoding of the results of units.
 
 use bytes::{Buf, BufMut, Bytes};
+use raftmap_redis_data::codec::{put_bytes, put_len, take_bytes, take_each};
+use raftmap_redis_data::refusal::Refusal;
+use raftmap_redis_data::reply::Reply;
 
-use crate::codec::{put_bytes, put_len, take_bytes, take_each};
 use crate::map::MapError;
-use crate::refusal::Refusal;
-use crate::reply::Reply;
 use crate::unit::UnitResult;
 
 /// More than the replies of scripts can have.

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use raftmap::peers::{LinkReader, LinkWriter};
+use raftmap_redis_data::codec::{LENGTH_BYTES, put_len, split_front};
 use tokio::sync::{mpsc, watch};
-
-use crate::codec::{LENGTH_BYTES, put_len, split_front};
 
 /// How long a large message waits for memory before it is read anyway. All later ones of its link wait, too.
 pub(super) const MEMORY_TIMEOUT: Duration = Duration::from_secs(3);

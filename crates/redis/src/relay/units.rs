@@ -8,14 +8,14 @@ use std::sync::{Arc, OnceLock};
 use bytes::{Buf, BufMut, Bytes};
 use raftmap::state::{KeyRange, MapName};
 use raftmap::users::{Prefixes, Rights};
+use raftmap_redis_data::codec::{put_all, put_bytes, put_len, take_all, take_bytes, take_each};
+use raftmap_redis_data::command::{self, Run};
+use raftmap_redis_data::draft::KeyState;
+use raftmap_redis_data::refusal::Refusal;
+use raftmap_redis_data::source::{DATABASES, map_of_database};
 
 use super::results::take_text;
-use crate::codec::{put_all, put_bytes, put_len, take_all, take_bytes, take_each};
-use crate::command::{self, Run};
-use crate::draft::KeyState;
-use crate::refusal::Refusal;
 use crate::script::{Script, ScriptCall};
-use crate::source::{DATABASES, map_of_database};
 use crate::unit::{Step, Task, Unit};
 
 const COMMAND: u8 = 0;

@@ -10,6 +10,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raftmap::state::{Operation, Txn};
 use raftmap_raft::LogIndex;
+use raftmap_redis_data::collection::Type;
+use raftmap_redis_data::draft::{Draft, Uncommitted};
+use raftmap_redis_data::limits::Size;
+use raftmap_redis_data::refusal::{KEYS_ARE_BUSY, KEYS_KEEP_CHANGING, Refusal};
+use raftmap_redis_data::reply::Reply;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -19,12 +24,7 @@ use super::lanes::Worker;
 use super::progress::Progress;
 use super::reservations::{Earlier, Reservation};
 use super::serving::Serving;
-use crate::collection::Type;
-use crate::draft::{Draft, Uncommitted};
-use crate::limits::Size;
 use crate::map::{Committed, Map, MapError, Snapshot};
-use crate::refusal::{KEYS_ARE_BUSY, KEYS_KEEP_CHANGING, Refusal};
-use crate::reply::Reply;
 use crate::script::{self, Interpreter};
 use crate::shared::Shared;
 use crate::unit::{Key, Unit};
@@ -408,7 +408,7 @@ impl<'a> Run<'a> {
         let draft = self
             .map
             .draft(&snapshot)
-            .with_subscribers(&self.shared.broker.counts)
+            .with_subscribers(Arc::clone(&self.shared.broker.counts) as _)
             .with_size_max(self.size)
             .with_whole_hashes(self.refused_rows.is_some());
         let draft = match (self.lane, self.reservation) {

@@ -3,13 +3,14 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use raftmap_redis_data::limits::Size;
+use raftmap_redis_data::refusal::KEYS_ARE_BUSY;
+
 use super::attempts::InLane;
 use super::lanes::{Queued, Worker};
 use super::progress::Progress;
 use super::runner::Job;
-use crate::limits::Size;
 use crate::map::MapError;
-use crate::refusal::KEYS_ARE_BUSY;
 use crate::shared::Shared;
 use crate::unit::Unit;
 

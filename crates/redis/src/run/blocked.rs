@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
+use raftmap_redis_data::command::{Wait, Wanted};
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::serving::{SharedWaiters, Waiter};
 use super::{Origin, run_one};
-use crate::command::{Wait, Wanted};
 use crate::map::Map;
 use crate::shared::Shared;
 use crate::unit::{Task, Unit, UnitResult, WaiterId};

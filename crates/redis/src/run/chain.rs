@@ -7,7 +7,7 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use crate::draft::Uncommitted;
+use raftmap_redis_data::draft::Uncommitted;
 
 /// This many batches start at once. Further ones are spread over the time of a commit, so that jobs wait for at most
 /// one of its intervals, and share their draft.

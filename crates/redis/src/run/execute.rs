@@ -5,18 +5,19 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftmap::state::PackedTxn;
+use raftmap_redis_data::command;
+use raftmap_redis_data::draft::{Changes, Draft, DraftRanks, Invalid, KeyState, Uncommitted};
+use raftmap_redis_data::limits::Size;
+use raftmap_redis_data::memory::meter::{self, Shortage};
+use raftmap_redis_data::refusal::Refusal;
+use raftmap_redis_data::reply::Reply;
+use raftmap_redis_data::timers::Action;
 
 use super::reservations::{Earlier, Reserved};
 use super::serving::Serving;
-use crate::command;
-use crate::draft::{Changes, Draft, DraftRanks, Invalid, KeyState, Uncommitted};
-use crate::limits::Size;
 use crate::map::MapError;
-use crate::memory::meter::{self, Shortage};
-use crate::refusal::Refusal;
-use crate::reply::Reply;
+use crate::memory::Claim;
 use crate::script::Interpreter;
-use crate::timers::Action;
 use crate::unit::{Key, Task, Unit, lane_key, write_receipt};
 
 /// No further unit joins a draft that has reached one of these limits. They keep a transaction within one log
@@ -196,7 +197,7 @@ impl Execution {
                 }
                 (Err(Invalid::Behind(key)), _) => {
                     (draft, self.serving) = (draft.for_database(draft.database()), None);
-                    metered.charge_to(None, false);
+                    metered.charge_to::<Claim>(None, false);
                     draft.tend(&key);
                     return Ok(self.finish(Achieved::Upkeep, draft));
                 }
@@ -254,7 +255,7 @@ impl Execution {
     }
 }
 
-/// Does what a [timer](crate::timers) says, and deletes it. The reply tells whether that has put elements back.
+/// Does what a [timer](raftmap_redis_data::timers) says, and deletes it. The reply tells whether that has put elements back.
 fn fire(draft: &mut Draft, timer: &Bytes) -> Reply {
     let action = match draft.string(timer) {
         Ok(value) => value.and_then(Action::decode),

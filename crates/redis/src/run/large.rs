@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftmap_redis_data::limits::Size;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::sleep;
 
@@ -14,7 +15,6 @@ use super::attempts::Run;
 use super::execute::REPORTED_KEYS_MAX;
 use super::progress::Progress;
 use super::reservations::{Reservation, Reserved};
-use crate::limits::Size;
 use crate::map::Map;
 use crate::shared::Shared;
 use crate::unit::{Unit, UnitResult};

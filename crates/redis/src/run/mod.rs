@@ -32,6 +32,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt;
+use raftmap_redis_data::limits::Size;
 use tokio::sync::oneshot;
 
 use self::attempts::Run;
@@ -41,7 +42,6 @@ use self::lanes::Worker;
 use self::progress::Progress;
 use self::runner::Job;
 pub(crate) use self::runner::Runner;
-use crate::limits::Size;
 use crate::map::{Map, MapError, Snapshot};
 use crate::shared::Shared;
 use crate::unit::{Unit, UnitResult};

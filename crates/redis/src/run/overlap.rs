@@ -14,6 +14,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, StreamExt};
 use raftmap::node::CommitName;
+use raftmap_redis_data::draft::Uncommitted;
 use tokio::time::sleep_until;
 
 use super::attempts::Run;
@@ -23,7 +24,6 @@ use super::execute::{Achieved, Executed, Replies};
 use super::lanes::Worker;
 use super::progress::Progress;
 use super::serving::Serving;
-use crate::draft::Uncommitted;
 use crate::map::{Map, MapError};
 use crate::shared::Shared;
 use crate::unit::{Key, Unit};

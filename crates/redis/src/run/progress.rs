@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use raftmap_redis_data::limits::Size;
+
 use super::reservations::{Reservation, Reserved};
-use crate::limits::Size;
 use crate::unit::UnitResult;
 
 pub(super) enum Progress {

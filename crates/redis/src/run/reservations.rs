@@ -13,9 +13,9 @@ use bytes::Bytes;
 use foldhash::HashSet;
 use raftmap::state::{ElementsId, KeyHead, UnreadValue, WriteId};
 use raftmap_raft::LogIndex;
+use raftmap_redis_data::source::{Pairs, Source};
 use tokio::sync::watch;
 
-use crate::source::{Pairs, Source};
 use crate::unit::{Key, lane_key};
 
 /// The keys are spread over this many sets, so that none is locked for long while it grows.

@@ -3,6 +3,8 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use raftmap_redis_data::draft::KeptRanks;
+use raftmap_redis_data::source::DATABASES;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::commit_time::CommitTime;
@@ -11,8 +13,6 @@ use super::progress::Progress;
 use super::reservations::Reservations;
 use super::serving::SharedWaiters;
 use super::watched::WatchedKeys;
-use crate::draft::KeptRanks;
-use crate::source::DATABASES;
 use crate::unit::Unit;
 
 /// The maximum number of threads that run scripts, with ample memory. A small script does not claim its memory.
@@ -58,7 +58,7 @@ impl Runner {
         };
         Self {
             databases: std::array::from_fn(new),
-            kept_ranks: Arc::default(),
+            kept_ranks: Arc::new(KeptRanks::new(raftmap::memory::scaled(KeptRanks::FULL_BYTES))),
             script_threads: Semaphore::new(raftmap::memory::scaled(SCRIPT_THREADS_MAX)),
             reservations: Arc::default(),
             medium_units: Semaphore::new(MEDIUM_UNITS_MAX),

@@ -4,13 +4,13 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use raftmap_redis_data::command::Wanted;
+use raftmap_redis_data::draft::Draft;
+use raftmap_redis_data::reply::Reply;
 use tokio::sync::{Notify, oneshot};
 
 use super::waiters::Waiters;
-use crate::command::Wanted;
-use crate::draft::Draft;
 use crate::map::MapError;
-use crate::reply::Reply;
 use crate::unit::{Unit, UnitResult, WaiterId};
 
 /// One draft serves at most so many waiters, with replies of about this size. The change of their key wakes the others.

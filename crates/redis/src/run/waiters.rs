@@ -7,8 +7,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use foldhash::{HashMap, HashMapExt};
+use raftmap_redis_data::command::Wanted;
 
-use crate::command::Wanted;
 use crate::unit::WaiterId;
 
 pub(super) struct Waiters<W> {
@@ -127,8 +127,9 @@ impl<W> Entry<W> {
 mod tests {
     use std::collections::BTreeMap;
 
+    use raftmap_redis_data::collection::Type;
+
     use super::*;
-    use crate::collection::Type;
 
     const ITEM: Wanted = Wanted::Element(Type::List);
 

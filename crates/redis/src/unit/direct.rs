@@ -7,12 +7,11 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 use raftmap::state::{AddEntry, ExtendEntry, Operation, PutEntry};
-
-use crate::collection::Type;
-use crate::command::{Command, is};
-use crate::refusal::{NOT_AN_INTEGER, WRONG_TYPE};
-use crate::reply::{OK, Reply};
-use crate::request::integer;
+use raftmap_redis_data::collection::Type;
+use raftmap_redis_data::command::{Command, is};
+use raftmap_redis_data::refusal::{NOT_AN_INTEGER, WRONG_TYPE};
+use raftmap_redis_data::reply::{OK, Reply};
+use raftmap_redis_data::request::integer;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direct {

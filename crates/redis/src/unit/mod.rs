@@ -5,19 +5,19 @@ mod direct;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use raftmap_redis_data::command::{self, Command, Wait};
+use raftmap_redis_data::draft::{Draft, KeyState};
+use raftmap_redis_data::limits::{Size, WORD_BYTES};
+use raftmap_redis_data::refusal::Refusal;
+use raftmap_redis_data::reply::Reply;
+use raftmap_redis_data::request::Request;
+use raftmap_redis_data::timers;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use self::direct::Direct;
-use crate::command::{self, Command, Wait};
-use crate::draft::{Draft, KeyState};
-use crate::limits::{Size, WORD_BYTES};
 use crate::map::MapError;
 use crate::memory::Claim;
-use crate::refusal::Refusal;
-use crate::reply::Reply;
-use crate::request::Request;
 use crate::script::ScriptCall;
-use crate::timers;
 
 /// A unit with more bytes than this needs a draft, since the map would refuse its operations.
 const DIRECT_BYTES_MAX: usize = 1 << 20;

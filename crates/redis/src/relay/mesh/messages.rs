@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use raftmap::node::NodeId;
+use raftmap_redis_data::codec::{
+    put_all, put_bytes, put_len, take_all, take_bytes, take_each, take_len, take_u64,
+};
 
-use crate::codec::{put_all, put_bytes, put_len, take_all, take_bytes, take_each, take_len, take_u64};
 use crate::pubsub::{Topic, TopicKind};
 
 /// Both ends close a link on which nothing has arrived for this long.

@@ -4,11 +4,11 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use raftmap_redis_data::command::Wait;
 use tokio_util::sync::CancellationToken;
 
 use super::call::Call;
 use super::server::Server;
-use crate::command::Wait;
 use crate::run::blocked::Place;
 use crate::run::execute::Replies;
 use crate::unit::{Task, Unit, UnitResult};

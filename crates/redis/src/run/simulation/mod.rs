@@ -22,13 +22,13 @@ use futures::future::LocalBoxFuture;
 use raftmap::state::live::Body;
 use raftmap::state::{Answer, LEVEL, SessionLimits};
 use raftmap_raft::LogIndex;
+use raftmap_redis_data::draft::KeyState;
 
 use self::call::Call;
 use self::clients::{of_client, run_here, wait_here, wait_of};
 use self::commands::{any_command, any_queue_command, reads_of_all_keys, unit};
 use self::server::{Batch, Message, Server};
 use self::store::Store;
-use crate::draft::KeyState;
 use crate::relay::simulated::{Forwarded, SimulatedLink};
 
 const STEPS: usize = 1200;

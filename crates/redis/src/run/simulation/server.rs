@@ -10,11 +10,11 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raftmap::state::{Commit, MapName, SessionId, SessionTag, WriteId};
 use raftmap_raft::LogIndex;
+use raftmap_redis_data::draft::{KeptRanks, KeyState, Uncommitted};
 use tokio::sync::oneshot;
 
 use super::call::Call;
 use super::store::{Store, execute};
-use crate::draft::{KeptRanks, KeyState, Uncommitted};
 use crate::relay::{BusyKeys, Link};
 use crate::run::chain::{Chain, Flight};
 use crate::run::execute::{Achieved, Executed, Replies};

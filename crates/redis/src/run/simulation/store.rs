@@ -7,12 +7,12 @@ use raftmap::state::live::{Body, Command};
 use raftmap::state::validate::RequestLimits;
 use raftmap::state::{Answer, MapName, MemoryEngine, StateMachine};
 use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
+use raftmap_redis_data::draft::{Draft, KeyState, Uncommitted};
+use raftmap_redis_data::source::ViewSource;
 
-use crate::draft::{Draft, KeyState, Uncommitted};
 use crate::run::execute::{Achieved, Executed, Execution, Replies};
 use crate::run::reservations::Earlier;
 use crate::run::serving::Serving;
-use crate::source::ViewSource;
 use crate::unit::Unit;
 
 pub(super) const NOW_MS: u64 = 1_000_000;

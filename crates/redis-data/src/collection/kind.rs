@@ -1,0 +1,151 @@
+//! The types of keys, and how the value of a key shows its type.
+
+use bytes::BufMut;
+use raftmap_state::{LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES};
+
+/// The type of a collection.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Fields with values.
+    Hash,
+    /// Members, whose values are empty.
+    Set,
+    /// Members, whose values are their scores.
+    SortedSet,
+}
+
+/// The type of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Type {
+    String,
+    Collection(Kind),
+    List,
+    Stream,
+}
+
+/// The size of the header with which every value but a string begins.
+pub(crate) const HEADER_BYTES: usize = 16;
+
+/// The due time of a key with rows that wait for their removal.
+pub(super) const DUE_NOW: u64 = 1;
+
+/// Where the elements are.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Layout {
+    /// In the value, after the header.
+    Inline,
+    /// In separate rows. The value holds the number of elements.
+    Rows,
+    /// In separate rows. The value holds the number of elements, the due time, and what else its type needs.
+    Extended,
+    /// Like `Extended`, for a sorted set with long members, a list with holes, or a stream with deleted consumers.
+    Unlimited,
+}
+
+/// The forms in which a key may be written. Each includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Forms {
+    /// One value, whatever its size.
+    Inline,
+    Rows,
+    /// Those of [`Layout::Unlimited`]. Hashes with a long value get rows early.
+    All,
+}
+
+impl Forms {
+    /// Those that all servers of a cluster at this feature level know.
+    pub(crate) fn at_level(level: u8) -> Self {
+        match level {
+            LEVEL_OF_LARGE_WRITES.. => Self::All,
+            LEVEL_OF_ELEMENTS..LEVEL_OF_LARGE_WRITES => Self::Rows,
+            _ => Self::Inline,
+        }
+    }
+}
+
+impl Layout {
+    /// Whether the value holds a due time.
+    pub(super) fn is_extended(self) -> bool {
+        matches!(self, Self::Extended | Self::Unlimited)
+    }
+}
+
+const HEADERS: [(&[u8; HEADER_BYTES], Type, Layout); 14] = [
+    (b"\0raftmap hash 1\0", Type::Collection(Kind::Hash), Layout::Inline),
+    (b"\0raftmap hash 2\0", Type::Collection(Kind::Hash), Layout::Rows),
+    (b"\0raftmap hash 3\0", Type::Collection(Kind::Hash), Layout::Extended),
+    (b"\0raftmap set  1\0", Type::Collection(Kind::Set), Layout::Inline),
+    (b"\0raftmap set  2\0", Type::Collection(Kind::Set), Layout::Rows),
+    (b"\0raftmap zset 1\0", Type::Collection(Kind::SortedSet), Layout::Inline),
+    (b"\0raftmap zset 2\0", Type::Collection(Kind::SortedSet), Layout::Rows),
+    (b"\0raftmap zset 3\0", Type::Collection(Kind::SortedSet), Layout::Extended),
+    (b"\0raftmap list 1\0", Type::List, Layout::Inline),
+    (b"\0raftmap list 3\0", Type::List, Layout::Extended),
+    (b"\0raftmap strm 3\0", Type::Stream, Layout::Extended),
+    (b"\0raftmap zset 4\0", Type::Collection(Kind::SortedSet), Layout::Unlimited),
+    (b"\0raftmap list 4\0", Type::List, Layout::Unlimited),
+    (b"\0raftmap strm 4\0", Type::Stream, Layout::Unlimited),
+];
+
+#[inline]
+pub(super) fn parse_header(value: &[u8]) -> Option<(Type, Layout)> {
+    let header = value.first_chunk().filter(|header| header[0] == 0)?;
+    HEADERS.iter().find(|(known, ..)| *known == header).map(|(_, kind, layout)| (*kind, *layout))
+}
+
+/// When the key with this value next needs a [timer](crate::timers), in cluster time.
+pub(crate) fn due_ms(value: &[u8]) -> Option<u64> {
+    parse_header(value).filter(|(_, layout)| layout.is_extended())?;
+    let due_ms = value.get(HEADER_BYTES + size_of::<u64>()..)?.first_chunk()?;
+    Some(u64::from_le_bytes(*due_ms)).filter(|due_ms| *due_ms > 0)
+}
+
+/// Whether only clusters at [`raftmap_state::LEVEL_OF_QUEUES`] can store this value.
+pub fn needs_queues(value: &[u8]) -> bool {
+    matches!(parse_header(value), Some((Type::List, _) | (_, Layout::Extended | Layout::Unlimited)))
+}
+
+/// Whether only clusters at `LEVEL_OF_LARGE_WRITES` can store this value.
+pub fn needs_large_writes(value: &[u8]) -> bool {
+    matches!(parse_header(value), Some((_, Layout::Unlimited)))
+}
+
+impl Kind {
+    /// The type of a value; `None` unless it is a hash, a set or a sorted set.
+    pub fn of(value: &[u8]) -> Option<Self> {
+        if let Type::Collection(kind) = Type::of(value) { Some(kind) } else { None }
+    }
+}
+
+impl Type {
+    #[inline]
+    pub fn of(value: &[u8]) -> Self {
+        parse_header(value).map_or(Self::String, |(kind, _)| kind)
+    }
+
+    /// The name that `TYPE` returns.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Collection(Kind::Hash) => "hash",
+            Self::Collection(Kind::Set) => "set",
+            Self::Collection(Kind::SortedSet) => "zset",
+            Self::List => "list",
+            Self::Stream => "stream",
+        }
+    }
+
+    /// Starts a value.
+    pub(super) fn header(self, layout: Layout) -> Vec<u8> {
+        let found = HEADERS.iter().find(|header| (header.1, header.2) == (self, layout));
+        found.expect("the type has this layout").0.to_vec()
+    }
+
+    /// Starts a value of the layout [`Layout::Extended`] or [`Layout::Unlimited`].
+    pub(super) fn extended_header(self, is_unlimited: bool, len: usize, due_ms: Option<u64>) -> Vec<u8> {
+        let mut out = self.header(if is_unlimited { Layout::Unlimited } else { Layout::Extended });
+        out.put_u64_le(len as u64);
+        out.put_u64_le(due_ms.unwrap_or(0));
+        out
+    }
+}

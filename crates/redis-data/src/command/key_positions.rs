@@ -1,0 +1,84 @@
+//! Finds the keys among the arguments of a command.
+
+use bytes::Bytes;
+
+use super::words::is;
+use crate::request::integer;
+
+/// Which arguments are keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keys {
+    None,
+    /// The first n arguments.
+    First(usize),
+    /// The one after a subcommand.
+    Second,
+    All,
+    /// All after an operator.
+    AllButFirst,
+    /// All before a timeout.
+    AllButLast,
+    /// Every other one; each is followed by its value.
+    WithValues,
+    /// The first n arguments. They are followed by a count, and by that many more keys.
+    Counted(usize),
+    /// A timeout is followed by a count, and by that many keys.
+    CountedSecond,
+    /// The first half of those after `STREAMS`.
+    Streams,
+}
+
+/// The keys after their number. If that is invalid, the command fails before it uses a key.
+fn counted(words: Option<&[Bytes]>) -> &[Bytes] {
+    let keys = words
+        .and_then(<[_]>::split_first)
+        .and_then(|(count, rest)| rest.get(..usize::try_from(integer(count)?).ok()?));
+    keys.unwrap_or_default()
+}
+
+/// The arguments of `XREAD` or `XREADGROUP` after their options.
+pub(super) fn after_streams(mut words: &[Bytes]) -> &[Bytes] {
+    while let Some((option, rest)) = words.split_first() {
+        if is(option, "STREAMS") {
+            return rest;
+        }
+        let values = if is(option, "GROUP") { 2 } else { usize::from(!is(option, "NOACK")) };
+        words = rest.get(values..).unwrap_or_default();
+    }
+    words
+}
+
+impl Keys {
+    /// The keys among the arguments of a command.
+    pub fn of(self, words: &[Bytes]) -> impl Iterator<Item = &Bytes> {
+        let first = |count: usize| &words[..count.min(words.len())];
+        let (keys, more): (&[Bytes], &[Bytes]) = match self {
+            Self::None => (&[], &[]),
+            Self::First(count) => (first(count), &[]),
+            Self::Second => (words.get(1..2).unwrap_or_default(), &[]),
+            Self::All | Self::WithValues => (words, &[]),
+            Self::AllButFirst => (words.get(1..).unwrap_or_default(), &[]),
+            Self::AllButLast => (first(words.len().saturating_sub(1)), &[]),
+            Self::Counted(count) => (first(count), counted(words.get(count..))),
+            Self::CountedSecond => (counted(words.get(1..)), &[]),
+            Self::Streams => {
+                let streams = after_streams(words);
+                (&streams[..streams.len() / 2], &[])
+            }
+        };
+        keys.iter().step_by(if self == Self::WithValues { 2 } else { 1 }).chain(more)
+    }
+
+    /// The positions for `COMMAND`: those of the first and the last key, and the step between keys.
+    pub fn positions(self) -> [i64; 3] {
+        match self {
+            Self::None | Self::Counted(0) | Self::CountedSecond | Self::Streams => [0, 0, 0],
+            Self::First(count) | Self::Counted(count) => [1, i64::try_from(count).unwrap_or(1), 1],
+            Self::Second => [2, 2, 1],
+            Self::All => [1, -1, 1],
+            Self::AllButFirst => [2, -1, 1],
+            Self::AllButLast => [1, -2, 1],
+            Self::WithValues => [1, -1, 2],
+        }
+    }
+}

@@ -1,0 +1,79 @@
+//! The supported commands.
+
+mod algebra;
+mod bit_fields;
+mod bits;
+mod blocking;
+mod collections;
+mod connection;
+mod definition;
+mod expiry;
+mod field_expiry;
+mod hashes;
+mod help;
+mod hyperloglogs;
+mod key_positions;
+mod keys;
+mod lists;
+mod page;
+mod ranges;
+mod sets;
+mod sorted_sets;
+mod streams;
+mod strings;
+mod table;
+#[cfg(test)]
+mod tests;
+mod wait;
+mod words;
+
+use std::collections::HashMap;
+use std::sync::LazyLock;
+
+use foldhash::fast::RandomState;
+
+pub use self::connection::ConnectionCommand;
+pub use self::definition::{Command, Outcome, Run};
+use self::key_positions::Keys;
+pub use self::streams::resolve_ids;
+pub use self::table::COMMANDS;
+pub use self::wait::{Wait, Wanted};
+use self::words::shown;
+pub use self::words::{is, wrong_number};
+use crate::refusal::Refusal;
+use crate::request::Request;
+
+static BY_NAME: LazyLock<HashMap<&'static [u8], &'static Command, RandomState>> =
+    LazyLock::new(|| COMMANDS.iter().map(|command| (command.name.as_bytes(), command)).collect());
+
+/// Finds the command of a request, and checks its number of arguments.
+pub fn find(request: &Request) -> Result<&'static Command, Refusal> {
+    const NAME_BYTES_MAX: usize = 32;
+    let name = &request[0];
+    let mut lower = [0; NAME_BYTES_MAX];
+    let found = lower.get_mut(..name.len()).and_then(|lower| {
+        lower.copy_from_slice(name);
+        lower.make_ascii_lowercase();
+        BY_NAME.get(&*lower).copied()
+    });
+    let Some(command) = found else { return Err(unknown(request)) };
+    let words = i64::try_from(request.len()).unwrap_or(i64::MAX);
+    let has_arity = if command.arity < 0 { words >= -command.arity } else { words == command.arity };
+    // Each key must have a value.
+    let has_pairs = command.keys != Keys::WithValues || request.len() % 2 == 1;
+    if has_arity && has_pairs { Ok(command) } else { Err(wrong_number(command.name)) }
+}
+
+pub fn unknown(request: &Request) -> Refusal {
+    const CHARS_MAX: usize = 128;
+    let mut arguments = String::new();
+    for word in &request[1..] {
+        if arguments.len() >= CHARS_MAX {
+            break;
+        }
+        arguments.push_str(&format!("'{}' ", shown(word)));
+    }
+    Refusal(
+        format!("ERR unknown command '{}', with args beginning with: {arguments}", shown(&request[0])).into(),
+    )
+}

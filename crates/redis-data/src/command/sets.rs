@@ -1,0 +1,64 @@
+//! Commands on one set, and `SMOVE`.
+
+use bytes::Bytes;
+
+use super::collections::{Elements, collect, names, pop_count, remove_found};
+use super::definition::Outcome;
+use super::page::Page;
+use super::words::bulk;
+use crate::collection::Kind::Set;
+use crate::draft::Draft;
+use crate::reply::Reply;
+use crate::request::integer;
+
+/// Redis returns up to this many members in ascending order, if all are integers. Some programs rely on that.
+const SORTED_INTEGERS_MAX: usize = 512;
+
+pub(super) fn members_reply(mut members: Elements) -> Reply {
+    if members.len() <= SORTED_INTEGERS_MAX && members.iter().all(|(member, _)| integer(member).is_some()) {
+        members.sort_by_cached_key(|(member, _)| integer(member));
+    }
+    Reply::Set(names(members))
+}
+
+pub(super) fn add(draft: &mut Draft, words: &[Bytes]) -> Outcome {
+    draft.change(&words[0], Set, |set| {
+        Ok(Reply::count(words[1..].iter().filter(|member| set.set((*member).clone(), Bytes::new())).count()))
+    })
+}
+
+pub(super) fn contains_many(draft: &mut Draft, words: &[Bytes]) -> Outcome {
+    let set = draft.collection(&words[0], Set)?;
+    Ok(Reply::Array(words[1..].iter().map(|member| Reply::bool(set.get(member).is_some())).collect()))
+}
+
+pub(super) fn members(draft: &mut Draft, words: &[Bytes]) -> Outcome {
+    collect(draft.reply_limit(), draft.collection(&words[0], Set)?.iter()).map(members_reply)
+}
+
+pub(super) fn move_member(draft: &mut Draft, words: &[Bytes]) -> Outcome {
+    let (from, to, member) = (&words[0], &words[1], &words[2]);
+    if !draft.exists(from) {
+        return Ok(Reply::bool(false));
+    }
+    draft.load(to, &[Set])?;
+    let is_member = draft.collection(from, Set)?.get(member).is_some();
+    if is_member && from != to {
+        // Add first, because only that can fail.
+        draft.change(to, Set, |set| Ok(set.set(member.clone(), Bytes::new())))?;
+        draft.change(from, Set, |set| Ok(set.remove(member)))?;
+    }
+    Ok(Reply::bool(is_member))
+}
+
+pub(super) fn pop(draft: &mut Draft, words: &[Bytes]) -> Outcome {
+    let count = pop_count(&words[1..])?;
+    let mut page = Page::of_reply(draft.limits());
+    let chosen = draft.collection(&words[0], Set)?.random(count.unwrap_or(1), true);
+    let mut popped: Elements = chosen.take_while(|(member, _)| page.admits(member.len())).collect();
+    remove_found(draft, &words[0], Set, &popped)?;
+    Ok(match count {
+        Some(_) => Reply::Set(names(popped)),
+        None => bulk(popped.pop().map(|(member, _)| member)),
+    })
+}

@@ -1,0 +1,97 @@
+//! Turns a draft into its transaction.
+
+use bytes::Bytes;
+use raftmap_raft::LogIndex;
+use raftmap_state::{Expected, Operation, PackedTxn, Predecessor};
+
+use super::Draft;
+use super::changes::{Changes, UNKNOWN_EXPIRY};
+use super::kept_ranks::DraftRanks;
+use super::revision::Revision;
+use super::tally::Effect;
+use super::tending::move_timer;
+use super::uncommitted::place_of;
+use crate::collection::Structure;
+
+impl Draft {
+    /// Removes the messages to publish, and returns them as a transaction of their own.
+    pub fn take_messages(&mut self) -> Option<PackedTxn> {
+        let mut txn = PackedTxn::default();
+        self.messages.drain(..).for_each(|message| txn.then(&Operation::Publish(message)));
+        txn.has_operations().then_some(txn)
+    }
+
+    /// The resulting transaction, and the ranks to keep after it. There is none if it would change nothing, and the
+    /// draft has no predecessors. The contents of keys are freed as it grows, so no command can run afterwards.
+    pub fn pack(&mut self) -> (Option<PackedTxn>, DraftRanks) {
+        let (mut txn, mut timers, mut ranks) = (PackedTxn::default(), Vec::new(), Vec::new());
+        let (predecessors, changes) = (&self.predecessors, &mut self.changes);
+        let revision = |number| match place_of(predecessors, number) {
+            Some(nth) => predecessors[nth].changes.revision.clone(),
+            None => Revision::from(number),
+        };
+        let mut add = |operation: Operation, read| {
+            txn.then_in_pieces(&operation);
+            changes.take_if(|changes| !changes.add(&operation, || revision(read)));
+        };
+        for (key, slot) in &mut self.slots {
+            slot.flush(key, &mut self.operations);
+            move_timer(key, slot, &mut timers);
+            let unchanged = (!slot.is_changed).then_some(slot.before.revision);
+            // What a reader has would replace the ranks that it has borrowed.
+            if (self.takes_ranks || slot.is_changed)
+                && let Some(Structure::Collection(set)) = slot.structure()
+                && let Some(of_set) = set.ranks()
+            {
+                let key = (self.database, Bytes::copy_from_slice(key));
+                ranks.push((key, unchanged.map(revision), std::mem::take(of_set)));
+            }
+            slot.now = None;
+            self.operations.drain(..).for_each(|operation| add(operation, slot.before.revision));
+        }
+        let messages = self.messages.drain(..).map(Operation::Publish);
+        timers.into_iter().chain(messages).for_each(|operation| add(operation, LogIndex(0)));
+        if !txn.has_operations() && self.predecessors.is_empty() {
+            return (None, DraftRanks(ranks));
+        }
+        self.add_conditions(&mut txn);
+        // The map cannot tell that a rewritten collection has become smaller.
+        if self.tally.effect < Effect::Adds {
+            txn.allow_on_full_disk();
+        }
+        (Some(txn), DraftRanks(ranks))
+    }
+
+    fn add_conditions(&mut self, txn: &mut PackedTxn) {
+        let mut keys = vec![Vec::new(); self.predecessors.len()];
+        for condition in self.slots.iter().flat_map(|(key, slot)| slot.conditions(key)) {
+            if let Expected::Revision(revision) = condition.expected
+                && let Some(nth) = place_of(&self.predecessors, revision)
+            {
+                keys[nth].push(condition.key);
+                continue;
+            }
+            if condition.expected == Expected::ExpiresAt(Some(UNKNOWN_EXPIRY)) {
+                self.changes = None;
+            }
+            txn.when(&condition);
+        }
+        for (nth, (draft, keys)) in self.predecessors.iter().zip(keys).enumerate() {
+            // The last one only succeeds after all others. That keeps the drafts of a lane in order.
+            if !keys.is_empty() || nth + 1 == self.predecessors.len() {
+                txn.after(Predecessor { write: draft.write, keys });
+            }
+        }
+    }
+
+    /// After [`Self::pack`]: what the drafts that follow this one need. `None`: they must wait for its commit, and so
+    /// must this one for that of its predecessors.
+    pub fn take_changes(&mut self) -> Option<Changes> {
+        self.changes.take()
+    }
+
+    #[cfg(test)]
+    pub(crate) fn take_transaction(&mut self) -> Option<raftmap_state::Txn> {
+        self.pack().0.map(|txn| txn.unpack())
+    }
+}

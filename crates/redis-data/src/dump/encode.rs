@@ -1,0 +1,149 @@
+//! Encodes imported values as the Redis port stores them.
+
+use bytes::Bytes;
+use raftmap_state::{ElementChanges, LEVEL_OF_QUEUES};
+
+use super::value::{StreamValue, Value};
+use crate::codec::LENGTH_BYTES;
+use crate::collection::{
+    Collection, Forms, HEADER_BYTES, Kind, List, Pending, SORTED_MEMBER_BYTES_MAX, STREAM_NAME_BYTES_MAX,
+    Stream, Type, encode_collection, encode_score,
+};
+
+impl Value {
+    /// The name that `TYPE` returns for it.
+    pub fn type_name(&self) -> &'static str {
+        let kind = match self {
+            Self::String(_) => Type::String,
+            Self::Hash(_) => Type::Collection(Kind::Hash),
+            Self::Set(_) => Type::Collection(Kind::Set),
+            Self::SortedSet(_) => Type::Collection(Kind::SortedSet),
+            Self::List(_) => Type::List,
+            Self::Stream(_) => Type::Stream,
+        };
+        kind.name()
+    }
+
+    /// The size of its largest part that is stored as one value.
+    pub fn largest_bytes(&self) -> usize {
+        let sizes: Box<dyn Iterator<Item = usize>> = match self {
+            Self::String(value) => return value.len(),
+            Self::Hash(fields) => Box::new(fields.iter().map(|(field, value, _)| field.len() + value.len())),
+            Self::Set(all) | Self::List(all) => Box::new(all.iter().map(Bytes::len)),
+            Self::SortedSet(members) => Box::new(members.iter().map(|(member, _)| member.len())),
+            Self::Stream(stream) => Box::new(
+                stream
+                    .entries
+                    .iter()
+                    .map(|(_, fields)| fields.iter().map(|word| LENGTH_BYTES + word.len()).sum()),
+            ),
+        };
+        sizes.max().map_or(0, |bytes| LENGTH_BYTES + bytes)
+    }
+
+    /// Like [`Self::encode_at`], for the feature level of release 0.2.0.
+    ///
+    /// # Errors
+    /// With the reason why it cannot be stored, which continues the words "a key".
+    pub fn encode(self, value_bytes_max: usize) -> Result<(Bytes, Option<ElementChanges>), &'static str> {
+        self.encode_at(LEVEL_OF_QUEUES, value_bytes_max)
+    }
+
+    /// The value of its key and, if it has rows, the changes that set all of them, for a cluster at this feature level.
+    /// A hash has rows if it would exceed `value_bytes_max` otherwise. The caller checks that the level has the type.
+    ///
+    /// # Errors
+    /// With the reason why it cannot be stored, which continues the words "a key".
+    pub fn encode_at(
+        self,
+        level: u8,
+        value_bytes_max: usize,
+    ) -> Result<(Bytes, Option<ElementChanges>), &'static str> {
+        let forms = Forms::at_level(level).max(Forms::Rows);
+        let size = |(field, value, _): &(Bytes, Bytes, _)| 2 * LENGTH_BYTES + field.len() + value.len();
+        Ok(match self {
+            Self::String(value) => (value, None),
+            Self::Hash(fields)
+                if forms < Forms::All
+                    && fields.iter().all(|(.., time_ms)| time_ms.is_none())
+                    && HEADER_BYTES + fields.iter().map(size).sum::<usize>() <= value_bytes_max =>
+            {
+                encode_collection(Kind::Hash, fields.into_iter().map(|(field, value, _)| (field, value)))
+            }
+            Self::Hash(fields) => {
+                let mut hash = Collection::new(Kind::Hash, forms);
+                for (field, value, time_ms) in fields {
+                    hash.set(field.clone(), value);
+                    hash.set_expiry(&field, time_ms.map(|time_ms| time_ms.max(1)));
+                }
+                hash.encode().into_parts()
+            }
+            Self::Set(members) => {
+                encode_collection(Kind::Set, members.into_iter().map(|member| (member, Bytes::new())))
+            }
+            Self::SortedSet(members) => {
+                let mut set = Collection::new(Kind::SortedSet, forms);
+                for (member, score) in members {
+                    if score.is_nan() {
+                        return Err("with a score that is not a number");
+                    }
+                    if forms < Forms::All && member.len() > SORTED_MEMBER_BYTES_MAX {
+                        return Err("with a member above 16 KiB, until all servers are upgraded");
+                    }
+                    set.set(member, encode_score(score));
+                }
+                set.encode().into_parts()
+            }
+            Self::List(items) => {
+                let mut list = List::new();
+                items.into_iter().for_each(|item| list.push(false, item));
+                list.encode().into_parts()
+            }
+            Self::Stream(stream) => stream_of(stream)?.encode().into_parts(),
+        })
+    }
+}
+
+fn stream_of(value: StreamValue) -> Result<Stream, &'static str> {
+    const DAMAGED: &str = "whose stream is damaged";
+    let mut stream = Stream::default();
+    for (id, fields) in &value.entries {
+        (*id > stream.head().last_id).then(|| stream.add(*id, fields)).ok_or(DAMAGED)?;
+    }
+    let (last_id, added) = (value.last_id.max(stream.head().last_id), value.added.max(stream.head().added));
+    stream.set_ids(last_id, value.max_deleted_id, added).map_err(|_| DAMAGED)?;
+    for given in value.groups {
+        let owners = given.pending.iter().map(|pending| &pending.consumer);
+        if given
+            .consumers
+            .iter()
+            .map(|it| &it.name)
+            .chain(owners)
+            .chain([&given.name])
+            .any(|name| name.len() > STREAM_NAME_BYTES_MAX)
+        {
+            return Err("with a group or consumer whose name is too long");
+        }
+        let mut group = stream.create_group(given.name, given.last_id, given.read);
+        given
+            .consumers
+            .iter()
+            .for_each(|it| stream.see_consumer(&mut group, &it.name, it.seen_ms, it.active_ms));
+        for it in given.pending {
+            if stream.consumer(&group, &it.consumer).is_none() {
+                stream.see_consumer(&mut group, &it.consumer, it.delivered_ms, None);
+            }
+            stream.deliver(
+                &mut group,
+                &Pending {
+                    id: it.id,
+                    consumer: it.consumer,
+                    delivered_ms: it.delivered_ms,
+                    deliveries: it.deliveries,
+                },
+            );
+        }
+        stream.save_group(&group);
+    }
+    Ok(stream)
+}

@@ -1,0 +1,32 @@
+//! Reads the dump files (RDB) of Redis and Valkey.
+//!
+//! A file is a header of nine bytes, a sequence of records, and an end marker. A record starts with one byte:
+//! either the type of a value, followed by its key and the value, or an opcode that selects a database, sets
+//! the expiry time of the next key, and so on. Records do not state their size, so an unknown type or opcode
+//! is an error. An unknown version number is not.
+//!
+//! [`Reader`] holds one value in memory at a time. It does not trust lengths: memory grows in proportion to
+//! the bytes that it has read. It stops at the end marker and does not verify the checksum after it.
+
+mod complete;
+mod encode;
+mod error;
+mod hashes;
+mod input;
+mod packed;
+mod reader;
+mod skip;
+mod streams;
+#[cfg(test)]
+mod tests;
+mod value;
+
+#[doc(hidden)]
+pub use self::complete::is_complete;
+pub use self::error::DumpError;
+pub use self::reader::{Item, Reader, is_dump};
+pub use self::value::{ConsumerValue, GroupValue, PendingValue, StreamValue, Value};
+#[doc(hidden)]
+pub use crate::collection::saved_hash::SavedHash;
+pub use crate::collection::{StreamId, needs_large_writes, needs_queues, parse_stream_id};
+pub use crate::timers::{is_timer_of_key, timer_of};

@@ -1,0 +1,157 @@
+//! Adds up the memory of the units that run on this thread. Without a claim, there is no limit.
+//!
+//! After a [`Shortage`], the draft must be discarded: commands stop early, so their results are wrong.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use super::{Share, UNCOUNTED_BYTES_MAX, claimed_for_reply};
+use crate::refusal::Refusal;
+
+/// The memory for an element while a command collects its reply, besides what the limit of replies counts.
+const ELEMENT_BYTES: usize = 96;
+/// A claim grows by at least this fraction.
+const STEP_DIVISOR: usize = 64;
+
+/// Ends a command. Its client gets the outcome of the [`Shortage`] instead.
+const STOPPED: Refusal = Refusal::new("OOM the command was stopped for lack of memory");
+
+#[derive(Clone)]
+pub enum Shortage {
+    /// The unit can run when the pool has this many bytes.
+    Passing(usize),
+    Lasting(Refusal),
+}
+
+#[derive(Default)]
+struct Meter {
+    claim: Option<Arc<dyn Share>>,
+    may_refuse: bool,
+    /// What other clients have added to the draft before.
+    others_bytes: usize,
+    claimed_bytes: usize,
+    /// Changes up to this size need no further check. They can grow while the total stays below an earlier peak.
+    checked_bytes: usize,
+    /// For keys that were only read, and for changes. Those need the same amount on each server that applies them.
+    read_bytes: usize,
+    changed_bytes: usize,
+    script_bytes: usize,
+    /// The replies of finished commands.
+    reply_bytes: usize,
+    /// What the running command has collected.
+    collected_bytes: usize,
+    collected_elements: usize,
+    shortage: Option<Shortage>,
+}
+
+thread_local! {
+    static METER: RefCell<Meter> = RefCell::default();
+}
+
+impl Meter {
+    /// The memory in use, and the claim for it.
+    fn totals(&self) -> (usize, usize) {
+        let replies = self.reply_bytes + self.collected_bytes;
+        let rest = self.read_bytes
+            + self.changed_bytes
+            + self.script_bytes
+            + self.collected_elements * ELEMENT_BYTES;
+        (rest + replies, rest + claimed_for_reply(replies))
+    }
+
+    fn claim(&mut self, further_bytes: usize) {
+        let (used, wanted) = self.totals();
+        let wanted = (wanted + further_bytes).saturating_sub(self.others_bytes);
+        let has_changed_more = self.changed_bytes > self.checked_bytes.max(UNCOUNTED_BYTES_MAX);
+        let is_due = (wanted > self.claimed_bytes || has_changed_more) && self.shortage.is_none();
+        let Some(claim) = self.claim.as_ref().filter(|_| is_due) else { return };
+        self.claimed_bytes = self.claimed_bytes.max(wanted + wanted / STEP_DIVISOR);
+        self.checked_bytes = self.changed_bytes + self.changed_bytes / STEP_DIVISOR;
+        self.shortage = match claim.check(used + further_bytes, self.changed_bytes) {
+            Err(refusal) if self.may_refuse => Some(Shortage::Lasting(refusal)),
+            _ => (!claim.raise(self.claimed_bytes)).then_some(Shortage::Passing(self.claimed_bytes)),
+        };
+    }
+}
+
+fn change(change: impl FnOnce(&mut Meter)) {
+    METER.with_borrow_mut(|meter| {
+        change(meter);
+        meter.claim(0);
+    });
+}
+
+/// Ends the metering on drop.
+pub struct Guard(());
+
+pub fn begin() -> Guard {
+    METER.take();
+    Guard(())
+}
+
+impl Guard {
+    /// Call this before each unit.
+    pub fn charge_to<S: Share + 'static>(&self, claim: Option<&Arc<S>>, may_refuse: bool) {
+        METER.with_borrow_mut(|meter| {
+            if meter.claim.as_ref().map(|last| Arc::as_ptr(last).cast()) != claim.map(Arc::as_ptr) {
+                meter.claim = claim.map(|claim| Arc::clone(claim) as _);
+                (meter.others_bytes, meter.claimed_bytes) = (meter.totals().1, UNCOUNTED_BYTES_MAX);
+            }
+            meter.may_refuse = may_refuse;
+        });
+    }
+
+    pub fn shortage(&self) -> Option<Shortage> {
+        METER.with_borrow(|meter| meter.shortage.clone())
+    }
+}
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        METER.take();
+    }
+}
+
+pub(crate) fn is_short() -> bool {
+    METER.with_borrow(|meter| meter.shortage.is_some())
+}
+
+pub fn check() -> Result<(), Refusal> {
+    if is_short() { Err(STOPPED) } else { Ok(()) }
+}
+
+/// Claims memory for a step that cannot stop halfway.
+pub fn expect(bytes: usize) -> Result<(), Refusal> {
+    METER.with_borrow_mut(|meter| meter.claim(bytes));
+    check()
+}
+
+/// Counts a change until the draft is measured again.
+pub(crate) fn add_change(bytes: usize) {
+    change(|meter| meter.changed_bytes += bytes);
+}
+
+pub(crate) fn set_draft(read_bytes: usize, changed_bytes: usize) {
+    change(|meter| (meter.read_bytes, meter.changed_bytes) = (read_bytes, changed_bytes));
+}
+
+pub fn set_script(bytes: usize) {
+    change(|meter| meter.script_bytes = bytes);
+}
+
+/// Counts an element, with which the running command has collected `total_bytes`.
+pub(crate) fn collect(total_bytes: usize) -> Result<(), Refusal> {
+    change(|meter| {
+        meter.collected_bytes = meter.collected_bytes.max(total_bytes);
+        meter.collected_elements += 1;
+    });
+    check()
+}
+
+/// Ends a command, whose reply of this size stays in memory.
+pub fn end_command(reply_bytes: usize) {
+    change(|meter| {
+        (meter.collected_bytes, meter.collected_elements) = (0, 0);
+        meter.reply_bytes += reply_bytes;
+    });
+}

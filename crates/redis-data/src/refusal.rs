@@ -1,0 +1,56 @@
+//! Errors of rejected commands. Their texts are those of Redis, because clients evaluate them.
+
+use std::borrow::Cow;
+
+/// The text of an error, starting with its code.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal(pub Cow<'static, str>);
+
+impl Refusal {
+    pub const fn new(text: &'static str) -> Self {
+        Self(Cow::Borrowed(text))
+    }
+
+    pub(crate) fn invalid_expiry(command: &str) -> Self {
+        Self(format!("ERR invalid expire time in '{command}' command").into())
+    }
+}
+
+pub const WRONG_TYPE: Refusal =
+    Refusal::new("WRONGTYPE Operation against a key holding the wrong kind of value");
+pub const SYNTAX: Refusal = Refusal::new("ERR syntax error");
+pub const NOT_AN_INTEGER: Refusal = Refusal::new("ERR value is not an integer or out of range");
+pub(crate) const OVERFLOW: Refusal = Refusal::new("ERR increment or decrement would overflow");
+pub(crate) const NOT_A_FLOAT: Refusal = Refusal::new("ERR value is not a valid float");
+pub(crate) const NOT_FINITE: Refusal = Refusal::new("ERR increment would produce NaN or Infinity");
+pub(crate) const NO_SUCH_KEY: Refusal = Refusal::new("ERR no such key");
+pub(crate) const OFFSET: Refusal = Refusal::new("ERR offset is out of range");
+pub(crate) const BIT_OFFSET: Refusal = Refusal::new("ERR bit offset is not an integer or out of range");
+pub(crate) const BIT: Refusal = Refusal::new("ERR bit is not an integer or out of range");
+pub(crate) const HASH_NOT_AN_INTEGER: Refusal = Refusal::new("ERR hash value is not an integer");
+pub(crate) const HASH_NOT_A_FLOAT: Refusal = Refusal::new("ERR hash value is not a float");
+pub(crate) const RESERVED: Refusal =
+    Refusal::new("ERR a string must not begin as the collections of this server do");
+/// Nothing is being loaded: the code is `LOADING` because clients retry after it.
+pub const KEYS_ARE_BUSY: Refusal = Refusal::new("LOADING others are still writing the same keys");
+pub const KEYS_KEEP_CHANGING: Refusal = Refusal::new(
+    "LOADING keys kept expiring or changing during this large write: nothing was changed, so use fewer keys at once",
+);
+pub const NO_PERMISSION: Refusal = Refusal::new("NOPERM No permissions to access a key");
+
+/// Servers of earlier versions would treat a set as a string, and let clients change it as one.
+pub(crate) const NO_SETS: Refusal =
+    Refusal::new("ERR sets and sorted sets cannot be created until all servers of the cluster are upgraded");
+pub(crate) const NO_LONG_MEMBERS: Refusal = Refusal::new(
+    "ERR a member of a sorted set is limited to 16 KiB until all servers of the cluster are upgraded",
+);
+pub(crate) const NO_QUEUES: Refusal = Refusal::new(
+    "ERR lists, streams and expiry times of fields cannot be created until all servers of the cluster are upgraded",
+);
+pub(crate) const NO_SHARDS: Refusal =
+    Refusal::new("ERR SPUBLISH is not supported until all servers are upgraded");
+
+/// The errors above that a valid command never gets from Redis.
+pub(crate) const UNEXPECTED: [Refusal; 5] = [RESERVED, NO_SETS, NO_LONG_MEMBERS, NO_QUEUES, NO_SHARDS];
+
+pub const OUT_OF_MEMORY: Refusal = Refusal::new("OOM this server's memory for requests is full");
