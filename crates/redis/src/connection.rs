@@ -5,14 +5,12 @@ mod client;
 mod commands;
 mod deliveries;
 mod dispatch;
-mod habit;
 mod handshake;
 mod lone_get;
 mod measured;
 mod output;
 mod pipeline;
 mod queued;
-mod split_pipelines;
 mod subscribed;
 mod subscriptions;
 mod transactions;
@@ -36,7 +34,6 @@ use tokio::time::timeout;
 use tracing::info;
 
 use self::deliveries::Deliveries;
-use self::habit::Habit;
 use self::queued::{Queued, Watched};
 use self::subscribed::Subscribed;
 use crate::clients::Listed;
@@ -89,7 +86,6 @@ pub(crate) struct Connection<'a> {
     deliveries: Deliveries,
     is_closing: bool,
     requests: Requests,
-    habit: Habit,
     /// Whether the client has sent something since there was last no request to handle.
     has_input: bool,
     out: BytesMut,
@@ -155,7 +151,6 @@ impl<'a> Connection<'a> {
             deliveries: Deliveries::default(),
             is_closing: false,
             requests: Requests::new(shared.limits),
-            habit: Habit::default(),
             has_input: false,
             out: BytesMut::new(),
             deferred: None,
@@ -186,11 +181,7 @@ impl<'a> Connection<'a> {
         let mut cut_off = FuturesUnordered::from_iter([becomes_cut_off(self.shared.cluster.cut_off())]);
         while !self.is_closing {
             let mut batch = Vec::new();
-            let mut error = self.add_requests(&mut batch);
-            if error.is_none() && self.expects_more(&batch) {
-                // Boxed, so that the future of other requests is small.
-                error = Box::pin(self.complete_batch(&mut batch, io)).await?;
-            }
+            let error = self.add_requests(&mut batch);
             self.has_input = !batch.is_empty() || error.is_some();
             if !self.has_input {
                 if self.deferred.is_some() {
@@ -254,7 +245,6 @@ impl<'a> Connection<'a> {
                     _ = cut_off.next() => return Err(ConnectionEnd::Unknown),
                 }
             }
-            self.observe_pipeline(io)?;
             if let Some(RequestError::Refused(refusal)) = error {
                 Reply::Error(self.refuse(refusal).0).put(&mut self.out, self.version);
             } else if let Some(RequestError::Protocol(error)) = error {

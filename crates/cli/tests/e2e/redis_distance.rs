@@ -1,8 +1,6 @@
 //! Round trips of Redis commands between distant servers, where the batches of a lane overlap.
 
 use std::collections::BTreeSet;
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::scope;
@@ -61,32 +59,6 @@ async fn pushes_to_one_list_do_not_wait_for_each_other() {
     lengths.sort_unstable();
     assert!(lengths.iter().copied().eq(1..=lengths.len() as u64), "{lengths:?}");
     assert_eq!(block_in_place(|| ask::<usize>(&mut connect(&address, 0), "LLEN jobs")), lengths.len());
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_pipeline_that_is_written_command_by_command_becomes_one_batch() {
-    let (world, _network, leader) = distant_servers(Duration::from_millis(100)).await;
-    let mut client = TcpStream::connect(Redis::address_of(&world, leader).unwrap()).unwrap();
-    client.set_nodelay(true).unwrap();
-    let (deadline, mut together) = (Instant::now() + Duration::from_secs(60), 0);
-    block_in_place(|| {
-        while together < 3 {
-            assert!(Instant::now() < deadline, "the first command keeps running alone");
-            client.write_all(b"SADD queues default\r\n").unwrap();
-            // The gap between the two is the subject.
-            std::thread::sleep(Duration::from_millis(5));
-            client.write_all(b"LPUSH queue:default job\r\n").unwrap();
-            let mut replies = || {
-                let mut buffer = [0; 256];
-                let bytes = client.read(&mut buffer).unwrap();
-                assert_eq!(buffer[0], b':', "{}", buffer[..bytes].escape_ascii());
-                buffer[..bytes].split(|byte| *byte == b'\n').count() - 1
-            };
-            let at_first = replies();
-            assert!(at_first == 2 || replies() == 1);
-            together = if at_first == 2 { together + 1 } else { 0 };
-        }
-    });
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -72,7 +72,7 @@ impl Runner {
     }
 
     /// See [`CommitTime::if_long`].
-    pub(crate) fn long_commit_time(&self) -> Option<Duration> {
+    pub(super) fn long_commit_time(&self) -> Option<Duration> {
         self.commit_time.lock().unwrap_or_else(PoisonError::into_inner).if_long()
     }
 
