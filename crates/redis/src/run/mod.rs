@@ -178,7 +178,7 @@ async fn work(shared: Arc<Shared>, database: usize, worker: Worker) {
             let run = Box::pin(overlap::run(&shared, map, worker, jobs));
             may_overlap = AssertUnwindSafe(run).catch_unwind().await.unwrap_or(false);
         } else {
-            // A panic ends only the jobs of this batch.
+            // The program exits on a panic. In an embedded server, only the jobs of this batch fail.
             let run = run_batch(&shared, map, worker, jobs);
             unfinished = AssertUnwindSafe(run).catch_unwind().await.unwrap_or_default();
             may_overlap = true;

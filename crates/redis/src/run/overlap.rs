@@ -137,7 +137,7 @@ impl<'a> Overlapping<'a> {
     async fn start(&mut self, mut jobs: Jobs) {
         let Some((units, lane)) = batch::prepare(&mut jobs, self.shared, self.worker) else { return };
         let run = Run::new(self.shared, self.map, within_size(&units), Some(lane));
-        // A panic ends only the jobs of this batch.
+        // The program exits on a panic. In an embedded server, only the jobs of this batch fail.
         let mut drafting =
             pin!(AssertUnwindSafe(draft(run, self.map, self.chain.drafts(), self.names())).catch_unwind());
         let start = loop {
