@@ -5,8 +5,8 @@ mod client;
 mod commands;
 mod deliveries;
 mod dispatch;
+mod gets;
 mod handshake;
-mod lone_get;
 mod measured;
 mod output;
 mod pipeline;
@@ -17,6 +17,7 @@ mod transactions;
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -228,20 +229,12 @@ impl<'a> Connection<'a> {
                 continue;
             }
             // Without `cut_off`, a request that began before the server was cut off would wait for its timeout.
-            let is_handled = match self.lone_get(&batch) {
-                Some(request) => tokio::select! {
-                    biased;
-                    handled = self.handle_get(request, io) => handled?,
-                    _ = cut_off.next() => return Err(ConnectionEnd::Unknown),
-                },
-                None => false,
-            };
-            if is_handled {
-                // It is no longer counted as the client's memory, and sending may take long.
-                drop(batch);
-            } else {
+            {
+                // Pinned in place, because moving so large a future would slow down a single `GET`.
+                let handling = pin!(self.handle_batch(batch, io));
                 tokio::select! {
-                    handled = self.handle_batch(batch, io) => handled?,
+                    biased;
+                    handled = handling => handled?,
                     _ = cut_off.next() => return Err(ConnectionEnd::Unknown),
                 }
             }

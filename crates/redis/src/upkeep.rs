@@ -41,7 +41,7 @@ pub(crate) async fn fire(shared: &Arc<Shared>, map: &Map, timers: Vec<Bytes>) ->
     let units: Vec<_> = timers.into_iter().map(|key| Arc::new(Unit::of(Task::Timer(key)))).collect();
     let (mut rest, mut has_succeeded) = (&units[..], false);
     while !rest.is_empty() {
-        for result in run::run(shared, map, rest, Origin::Server).await {
+        for result in run::run(shared, map, rest, Origin::Server, None).await {
             (rest, has_succeeded) = (&rest[1..], has_succeeded || result.is_ok());
             match result.ok().flatten().as_deref() {
                 Some([Reply::Integer(1)]) => shared.stats.count_put_back(),

@@ -13,10 +13,11 @@ use raftmap_redis_data::topic::Audience;
 use tracing::info;
 
 use super::deliveries::Popper;
+use super::gets::Gets;
 use super::measured::Measured;
 use super::queued::KeylessCommands;
 use super::{Connection, ConnectionEnd};
-use crate::map::{Map, MapError};
+use crate::map::{Map, MapError, Snapshot};
 use crate::pubsub::TopicKind;
 use crate::run::{self, Origin};
 use crate::unit::{self, Unit, UnitResult};
@@ -55,6 +56,8 @@ struct Pending<'a> {
     /// The units of these requests, and their database.
     units: Vec<Arc<Unit>>,
     map: Option<&'a Map>,
+    /// A fresh snapshot for their first attempt, if they only read.
+    snapshot: Option<Snapshot>,
 }
 
 impl<'a> Connection<'a> {
@@ -64,7 +67,11 @@ impl<'a> Connection<'a> {
         requests: Vec<Request>,
         io: &mut Io,
     ) -> Result<(), ConnectionEnd> {
-        let (mut pending, mut measured) = (Pending::default(), Measured::begin(&self.accepted));
+        let mut measured = Measured::begin(&self.accepted);
+        let mut pending = match self.answer_gets(&requests, &mut measured, io).await? {
+            Gets::Answered => return Ok(()),
+            Gets::NeedDraft(snapshot) => Pending { snapshot, ..Pending::default() },
+        };
         self.subscribed_since = None;
         for request in requests {
             if self.is_closing {
@@ -121,7 +128,7 @@ impl<'a> Connection<'a> {
         measured: &mut Measured,
         io: &mut Io,
     ) -> Result<(), ConnectionEnd> {
-        let Pending { requests, units: all, map } = std::mem::take(pending);
+        let Pending { requests, units: all, map, mut snapshot } = std::mem::take(pending);
         if requests.is_empty() {
             return Ok(());
         }
@@ -144,9 +151,9 @@ impl<'a> Connection<'a> {
                         };
                     }
                     self.claim.release();
-                    results = run::run(self.shared, map, &units[..window.min(units.len())], Origin::Client)
-                        .await
-                        .into_iter();
+                    let next = &units[..window.min(units.len())];
+                    results =
+                        run::run(self.shared, map, next, Origin::Client, snapshot.take()).await.into_iter();
                     self.claim.keep_replies(|| unit::reply_bytes(results.as_slice()));
                     units = &units[results.len()..];
                     // Limit the next attempt. If only a few units complete each time, passing all remaining ones would

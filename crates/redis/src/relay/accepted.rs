@@ -142,7 +142,7 @@ impl Accepted {
             memory.as_ref().map(|memory| memory.hold(units.iter().map(|unit| unit.request_bytes()).sum()));
         let results = match held {
             Some(Err(_)) => vec![Err(MapError::Refused(OUT_OF_MEMORY))],
-            _ => run::run(shared, shared.databases.get(database), &units, Origin::Server).await,
+            _ => run::run(shared, shared.databases.get(database), &units, Origin::Server, None).await,
         };
         claim.keep_replies(|| unit::reply_bytes(&results));
         self.outbox.send(ToFollower::Done(number, results).encode());

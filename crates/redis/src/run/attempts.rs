@@ -123,8 +123,8 @@ impl<'a> Run<'a> {
         Self { size, reservation, may_be_direct: false, ..self }
     }
 
-    pub(super) fn with_snapshot(self, snapshot: Snapshot) -> Self {
-        Self { snapshot: Some(snapshot), ..self }
+    pub(super) fn with_snapshot(self, snapshot: Option<Snapshot>) -> Self {
+        Self { snapshot, ..self }
     }
 
     pub(super) fn finish(self) -> impl Future<Output = Progress> {
@@ -251,9 +251,6 @@ impl<'a> Run<'a> {
         if writes && snapshot.is_at_first_level() && self.shared.cluster.is_starting() {
             sleep(LEVEL_PAUSE).await;
             return Ok(Attempt::Again);
-        }
-        if !writes && let Some(replies) = self.map.get_all(&snapshot, self.units).await? {
-            return Ok(Attempt::replied(replies.into_iter().map(Some)));
         }
         let drafted = self.execute(snapshot, is_fresh, None).await;
         self.conclude(drafted).await

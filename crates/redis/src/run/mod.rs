@@ -56,19 +56,20 @@ pub(crate) enum Origin {
 }
 
 /// Runs a prefix of `units`, in order and in one step, and returns its results. It has at least one unit. The
-/// remaining ones have had no effect: call this again for them.
+/// remaining ones have had no effect: call this again for them. Units that only read can begin on a fresh `snapshot`.
 pub(crate) async fn run(
     shared: &Arc<Shared>,
     map: &Map,
     units: &[Arc<Unit>],
     origin: Origin,
+    mut snapshot: Option<Snapshot>,
 ) -> Vec<UnitResult> {
     let units = within_size(units);
     let has_new_command =
         || units.iter().flat_map(|unit| unit.steps()).any(|step| step.command.is_new_at_level_15());
     let may_forward = origin == Origin::Client && (!has_new_command() || map.takes_large_writes());
     loop {
-        match run_once(shared, map, units, may_forward).await {
+        match run_once(shared, map, units, may_forward, snapshot.take()).await {
             Progress::Done(results) => return results,
             Progress::Waits(reserved) => {
                 units[0].release_memory();
@@ -88,7 +89,13 @@ pub(crate) async fn run(
     }
 }
 
-async fn run_once(shared: &Arc<Shared>, map: &Map, units: &[Arc<Unit>], may_forward: bool) -> Progress {
+async fn run_once(
+    shared: &Arc<Shared>,
+    map: &Map,
+    units: &[Arc<Unit>],
+    may_forward: bool,
+    snapshot: Option<Snapshot>,
+) -> Progress {
     let (database, writes) = (map.database, units.iter().any(|unit| unit.writes()));
     let keys = || units.iter().flat_map(|unit| unit.lane_keys(database));
     if let Some(link) = (writes && may_forward).then(|| shared.relay.link_for(keys())).flatten()
@@ -99,7 +106,7 @@ async fn run_once(shared: &Arc<Shared>, map: &Map, units: &[Arc<Unit>], may_forw
     if let size @ (Size::Medium | Size::Large) = units[0].size() {
         return Progress::Outgrown(size, None);
     }
-    let run_alone = || Run::new(shared, map, units, None).finish();
+    let run_alone = || Run::new(shared, map, units, None).with_snapshot(snapshot).finish();
     if !writes {
         return run_alone().await;
     }
@@ -143,25 +150,7 @@ async fn run_once(shared: &Arc<Shared>, map: &Map, units: &[Arc<Unit>], may_forw
 }
 
 pub(crate) async fn run_one(shared: &Arc<Shared>, map: &Map, unit: &Arc<Unit>, origin: Origin) -> UnitResult {
-    run(shared, map, std::slice::from_ref(unit), origin).await.swap_remove(0)
-}
-
-/// Like [`run_one`], for a unit that only reads. It begins on a fresh `snapshot`, which saves the round trip for another.
-pub(crate) async fn read_on(
-    snapshot: Snapshot,
-    shared: &Arc<Shared>,
-    map: &Map,
-    unit: &Arc<Unit>,
-) -> UnitResult {
-    match Run::new(shared, map, std::slice::from_ref(unit), None).with_snapshot(snapshot).finish().await {
-        Progress::Done(mut results) => results.swap_remove(0),
-        Progress::Outgrown(size, reservation) => {
-            large::run(shared, map, unit, (size, reservation), false).await.swap_remove(0)
-        }
-        Progress::Waits(_) | Progress::LacksMemory(_) | Progress::Yielded | Progress::BusyElsewhere => {
-            run_one(shared, map, unit, Origin::Client).await
-        }
-    }
+    run(shared, map, std::slice::from_ref(unit), origin, None).await.swap_remove(0)
 }
 
 /// Runs the batches of a lane, until it is empty or another worker takes over.
