@@ -28,7 +28,7 @@ const STARTUP_PAUSE: Duration = Duration::from_millis(50);
 /// The outcome of a transaction.
 pub(crate) enum Committed {
     /// Its revision, and for each operation the value of its key, if that was found; none if it only had puts. Only
-    /// gets and additions are sure to have the whole value.
+    /// additions are sure to have the whole value.
     Yes(LogIndex, Vec<Option<Bytes>>),
     /// Nothing was applied: a condition did not hold, or an addition found no number or would overflow.
     No,

@@ -1,6 +1,6 @@
-//! Commands that translate directly to operations of the map. They need no read, and never conflict with other servers.
+//! Writes that translate directly to operations of the map. They need no read, and never conflict with other servers.
 //!
-//! All other commands run on a *draft* (`draft/mod.rs`): they read the state and collect their changes for a
+//! All other commands run on a *draft*: they read the state and collect their changes for a
 //! conditional transaction. `words` are the arguments of a command, without its name.
 
 use std::num::NonZeroU64;
@@ -9,14 +9,12 @@ use bytes::Bytes;
 use raftmap::state::{AddEntry, ExtendEntry, Operation, PutEntry};
 use raftmap_redis_data::collection::Type;
 use raftmap_redis_data::command::{Command, is};
-use raftmap_redis_data::refusal::{NOT_AN_INTEGER, WRONG_TYPE};
+use raftmap_redis_data::refusal::NOT_AN_INTEGER;
 use raftmap_redis_data::reply::{OK, Reply};
 use raftmap_redis_data::request::integer;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direct {
-    Get,
-    GetAll,
     /// The value is the argument with this index.
     Put {
         value_at: usize,
@@ -46,8 +44,6 @@ impl Direct {
         let put =
             |value_at: usize, ttl_ms| is_string(&words[value_at]).then_some(Self::Put { value_at, ttl_ms });
         match (command.name, words) {
-            ("get", _) => Some(Self::Get),
-            ("mget", _) => Some(Self::GetAll),
             ("set", [_, _]) => put(1, None),
             ("set", [_, _, unit, time]) if is(unit, "EX") => put(1, Some(ttl_ms(time, 1000)?)),
             ("set", [_, _, unit, time]) if is(unit, "PX") => put(1, Some(ttl_ms(time, 1)?)),
@@ -70,7 +66,6 @@ impl Direct {
         let key = words[0].clone();
         let put = |key, value: &Bytes, ttl_ms| Operation::Put(PutEntry { key, value: value.clone(), ttl_ms });
         match self {
-            Self::Get | Self::GetAll => operations.extend(words.iter().cloned().map(Operation::Get)),
             Self::Put { value_at, ttl_ms } => operations.push(put(key, &words[value_at], ttl_ms)),
             Self::PutAll => {
                 operations.extend(words.chunks(2).map(|pair| put(pair[0].clone(), &pair[1], None)))
@@ -86,17 +81,10 @@ impl Direct {
         let count = match self {
             Self::Put { .. } | Self::Add(_) | Self::Extend(_) => 1,
             Self::PutAll => words.len() / 2,
-            Self::Get | Self::GetAll | Self::Delete => words.len(),
+            Self::Delete => words.len(),
         };
         let mut values = results.take(count);
         match self {
-            Self::Get => match values.next().flatten() {
-                Some(value) if !is_string(&value) => Reply::Error(WRONG_TYPE.0),
-                value => value.map_or(Reply::Null, Reply::Bulk),
-            },
-            Self::GetAll => Reply::Array(
-                values.map(|value| value.filter(is_string).map_or(Reply::Null, Reply::Bulk)).collect(),
-            ),
             Self::Add(_) => values
                 .next()
                 .flatten()
