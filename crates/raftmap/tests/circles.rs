@@ -9,8 +9,19 @@ use std::fs;
 use std::path::Path;
 
 /// `raft` is not among them: its roles form a state machine, in which each role creates the next one.
-const CRATES: [&str; 12] = [
-    "log", "state", "replica", "proto", "client", "raftmap", "redis", "etcd", "cli", "sim", "lincheck",
+const CRATES: [&str; 13] = [
+    "log",
+    "state",
+    "replica",
+    "proto",
+    "client",
+    "raftmap",
+    "redis-data",
+    "redis",
+    "etcd",
+    "cli",
+    "sim",
+    "lincheck",
     "torture",
 ];
 

@@ -228,6 +228,7 @@ impl Draft {
 
     /// The number of keys that commands have used.
     #[inline]
+    #[expect(clippy::len_without_is_empty, reason = "no other crate asks that")]
     pub fn len(&self) -> usize {
         self.slots.len()
     }

@@ -91,6 +91,7 @@ impl List {
         std::mem::take(&mut self.is_changed)
     }
 
+    #[expect(clippy::len_without_is_empty, reason = "no other crate asks that")]
     pub fn len(&self) -> usize {
         match &self.form {
             Form::Small(items) => items.len(),
