@@ -1,14 +1,14 @@
-//! Runs some units until their transaction is committed.
+//! Runs some units until their transaction is committed. [`Run::write`] is the whole path; the other methods are its
+//! steps and its special cases.
 //!
-//! If all are operations of the map (`direct`), they are sent as they are. Otherwise they run on a draft (`execute`),
-//! whose transaction fails if another server has changed what they read. Then they run again, until the request
-//! timeout is over.
+//! The units run on a draft, whose transaction fails if another server has changed what they read. Then they run again,
+//! until the request timeout is over. Units that only read take the same path, and have nothing to commit.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftmap::state::{Operation, Txn};
+use raftmap::state::{Operation, PackedTxn, Txn};
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::collection::Type;
 use raftmap_redis_data::draft::{Draft, Uncommitted};
@@ -64,6 +64,8 @@ pub(super) struct Run<'a> {
     map: &'a Map,
     /// The units of the next attempt. A failure reduces their number.
     units: &'a [Arc<Unit>],
+    /// Their number at the start.
+    all_units: usize,
     lane: Option<InLane>,
     size: Size,
     reservation: Option<&'a Reservation>,
@@ -81,18 +83,20 @@ pub(super) struct Run<'a> {
 /// What has become of units on a draft.
 pub(super) type Drafted = Result<Result<Executed, Stopped>, MapError>;
 
-enum Attempt {
-    Ended(Progress),
-    /// Another one is needed, in the way that the run has noted.
-    Again,
-    /// Another one is needed, because what was read has changed.
-    Conflicted,
+/// A way to write without a draft, and so without conflicts.
+#[derive(Clone, Copy)]
+enum Shortcut<'a> {
+    /// All units are operations of the map, which are sent as they are.
+    Direct,
+    /// A deletion of these keys has conflicted on a draft. If they keep expiring, it would do so each time.
+    Delete(&'a [Bytes]),
 }
 
-impl Attempt {
-    fn replied(replies: impl IntoIterator<Item = Replies>) -> Self {
-        Self::Ended(Progress::Done(replies.into_iter().map(Ok).collect()))
-    }
+/// How the run ends, or `None` if another attempt follows.
+type Ending = Option<Progress>;
+
+fn replied(replies: impl IntoIterator<Item = Replies>) -> Progress {
+    Progress::Done(replies.into_iter().map(Ok).collect())
 }
 
 impl<'a> Run<'a> {
@@ -106,6 +110,7 @@ impl<'a> Run<'a> {
             shared,
             map,
             units,
+            all_units: units.len(),
             lane,
             size: Size::Small,
             reservation: None,
@@ -137,42 +142,115 @@ impl<'a> Run<'a> {
         snapshot: Snapshot,
         predecessors: Vec<Arc<Uncommitted>>,
     ) -> Drafted {
-        self.execute(snapshot, false, Some(predecessors)).await
+        let draft = self.open_draft(&snapshot);
+        self.execute(draft, snapshot, false, Some(predecessors)).await
     }
 
     /// Like [`Self::finish`]. `first` is the draft of the first attempt, which must have no predecessors.
     pub(super) async fn finish_after(mut self, mut first: Option<Box<Drafted>>) -> Progress {
-        let (all, deadline) = (self.units, Instant::now() + self.map.timeout);
-        let attempts_min = if self.size == Size::Small { 2 } else { LARGE_ATTEMPTS_MIN };
+        let deadline = Instant::now() + self.map.timeout;
         loop {
-            let writes = self.units.iter().any(|unit| unit.writes());
-            let is_direct =
-                writes && self.may_be_direct && self.units.iter().all(|unit| self.is_direct(unit));
-            let is_direct = is_direct && first.is_none();
-            let attempt = match (first.take(), self.contended_delete()) {
-                (Some(drafted), _) => Box::pin(self.conclude(*drafted)).await,
-                _ if is_direct => self.attempt_direct().await,
-                (_, Some(keys)) => Box::pin(self.attempt_delete(keys)).await,
-                (_, None) => self.attempt_draft(writes).await,
-            };
-            match attempt {
-                Ok(Attempt::Ended(progress)) => return progress,
-                // Even an attempt on an up-to-date snapshot has conflicted, and the timeout is over. Fail all units:
-                // they have waited just as long, and others wait in the lane.
-                Ok(Attempt::Conflicted) if self.conflicts >= attempts_min && Instant::now() >= deadline => {
-                    let refusal = if self.size == Size::Small { KEYS_ARE_BUSY } else { KEYS_KEEP_CHANGING };
-                    return Progress::Done(vec![Err(MapError::Refused(refusal)); all.len()]);
-                }
-                Ok(Attempt::Again | Attempt::Conflicted) => {}
+            match self.write(first.take(), deadline).await {
+                Ok(progress) => return progress,
                 // The error may be that of a later unit, or all together may be too large.
                 Err(MapError::Invalid(_)) if self.units.len() > 1 => self.keep(self.units.len() / 2),
-                // The limits of the client port do not apply to a draft.
-                Err(MapError::Invalid(_)) if is_direct => self.may_be_direct = false,
                 Err(error) => return Progress::Done(vec![Err(error); self.units.len()]),
             }
         }
     }
 
+    /// The path of a write. Each round of the loop is one attempt.
+    async fn write(
+        &mut self,
+        mut first: Option<Box<Drafted>>,
+        deadline: Instant,
+    ) -> Result<Progress, MapError> {
+        loop {
+            let drafted = if let Some(drafted) = first.take() {
+                (*drafted)?
+            } else if let Some(shortcut) = self.shortcut() {
+                let Some(progress) = self.write_without_draft(shortcut).await? else { continue };
+                return Ok(progress);
+            } else {
+                // 1. Open a draft on a snapshot of this server's state.
+                let is_fresh = self.needs_fresh_snapshot();
+                let Some(snapshot) = self.open_snapshot(is_fresh).await? else { continue };
+                let draft = self.open_draft(&snapshot);
+
+                // 2. Run the commands on the draft, and make its transaction.
+                self.execute(draft, snapshot, is_fresh, None).await?
+            };
+            let executed = match drafted {
+                Ok(executed) => executed,
+                Err(stopped) => {
+                    let Some(progress) = self.after_stop(stopped)? else { continue };
+                    return Ok(progress);
+                }
+            };
+            let needs_check = executed.needs_check(self.units);
+            let Executed { achieved, serving, keys, txn, messages, .. } = executed;
+            let serving = serving.filter(|serving| !serving.is_empty());
+            let (map, has_changes) = (self.shared.databases.get(executed.database), txn.is_some());
+            if let Achieved::Replies(replies) = &achieved {
+                self.keep(replies.len());
+            }
+
+            // 3. Discard the draft if it would conflict, has seen an expired key, or is too large.
+            if self.yields(&keys, serving.is_some()) {
+                return Ok(Progress::Yielded);
+            }
+            if let Some(overdue) = executed.overdue.filter(|_| !self.has_advanced_time) {
+                self.has_advanced_time = true;
+                map.advance_time(overdue).await?;
+                continue;
+            }
+            messages.iter().try_for_each(|messages| map.check_limits(messages)).map_err(MapError::Invalid)?;
+            if let Some(txn) = &txn
+                && let Err(refusal) = map.check_limits(txn)
+            {
+                self.after_refusal(txn, serving, refusal)?;
+                continue;
+            }
+
+            // 4. Commit. Without changes, only confirm that what was read is current.
+            let committed = match txn {
+                Some(txn) => self.shared.runner.timed(map.commit(txn)).await,
+                None if needs_check && !map.are_unchanged(executed.to_verify).await? => Ok(None),
+                None => Ok(Some(LogIndex(0))),
+            };
+
+            // 5. After a conflict, run the commands again.
+            let revision = match committed {
+                Ok(Some(revision)) => revision,
+                Ok(None) => {
+                    let Some(progress) = self.after_conflict(has_changes.then_some(keys), deadline) else {
+                        continue;
+                    };
+                    return Ok(progress);
+                }
+                Err(error) => {
+                    self.after_error(serving, error)?;
+                    continue;
+                }
+            };
+            self.shared.runner.kept_ranks.keep(executed.ranks, &revision.into());
+
+            // 6. Reply: first to the blocked commands that the draft has served, then to the units.
+            serving.into_iter().for_each(|serving| serving.finish(None));
+            if let Some(messages) = messages {
+                self.publish(messages, has_changes).await?;
+            }
+            if let Achieved::Replies(replies) = achieved {
+                return Ok(replied(replies));
+            }
+        }
+    }
+
+    fn writes(&self) -> bool {
+        self.units.iter().any(|unit| unit.writes())
+    }
+
+    /// Leaves all but the first units to a later run.
     fn keep(&mut self, units: usize) {
         self.units = &self.units[..units];
     }
@@ -198,17 +276,45 @@ impl<'a> Run<'a> {
         })
     }
 
-    async fn attempt_direct(&mut self) -> Result<Attempt, MapError> {
+    fn shortcut(&self) -> Option<Shortcut<'a>> {
+        match self.units {
+            all if self.writes() && self.may_be_direct && all.iter().all(|unit| self.is_direct(unit)) => {
+                Some(Shortcut::Direct)
+            }
+            [unit] if self.conflicts > 0 && self.map.takes_large_writes() => {
+                unit.deleted_keys().map(Shortcut::Delete)
+            }
+            _ => None,
+        }
+    }
+
+    async fn write_without_draft(&mut self, shortcut: Shortcut<'a>) -> Result<Ending, MapError> {
         if let Some(stopped) = self.first_waiting() {
             return self.after_stop(stopped);
         }
+        if let Shortcut::Delete(keys) = shortcut {
+            // Boxed, so that the future of other writes is small.
+            let deleted = Box::pin(self.map.delete_in_stages(keys)).await?;
+            return Ok(Some(replied([Some(vec![Reply::unsigned(deleted)])])));
+        }
+        match self.write_direct().await {
+            // The limits of the client port do not apply to a draft.
+            Err(MapError::Invalid(_)) if self.units.len() == 1 => {
+                self.may_be_direct = false;
+                Ok(None)
+            }
+            written => written,
+        }
+    }
+
+    async fn write_direct(&mut self) -> Result<Ending, MapError> {
         let directs =
             |unit: &'a Arc<Unit>| unit.steps().filter_map(|step| Some((step.direct?, &step.words[..])));
         if let [unit] = self.units
             && let Some(keys) = unit.deleted_keys()
         {
             let deleted = self.map.delete(keys.iter()).await?;
-            return Ok(Attempt::replied([Some(vec![Reply::unsigned(deleted)])]));
+            return Ok(Some(replied([Some(vec![Reply::unsigned(deleted)])])));
         }
         let mut txn = Txn { then: Vec::with_capacity(self.units.len()), ..Txn::default() };
         self.units
@@ -218,98 +324,41 @@ impl<'a> Run<'a> {
         let Committed::Yes(_, results) = self.map.request(&txn).await? else {
             // A draft finds out which command fails, and why.
             self.may_be_direct = false;
-            return Ok(Attempt::Again);
+            return Ok(None);
         };
         let mut results = results.into_iter();
         let replies =
             |unit| Some(directs(unit).map(|(direct, words)| direct.reply(words, &mut results)).collect());
-        Ok(Attempt::replied(self.units.iter().map(replies)))
+        Ok(Some(replied(self.units.iter().map(replies))))
     }
 
-    /// The keys of a deletion that has conflicted on a draft. If they keep expiring, it would do so each time.
-    fn contended_delete(&self) -> Option<&'a [Bytes]> {
-        let [unit] = self.units else { return None };
-        (self.conflicts > 0 && self.map.takes_large_writes()).then(|| unit.deleted_keys())?
+    /// The first read of a small write may be stale, because the conditions of its transaction reveal that.
+    fn needs_fresh_snapshot(&self) -> bool {
+        !self.writes() || self.conflicts > 0 || self.size > Size::Small
     }
 
-    async fn attempt_delete(&mut self, keys: &[Bytes]) -> Result<Attempt, MapError> {
-        if let Some(stopped) = self.first_waiting() {
-            return self.after_stop(stopped);
-        }
-        let deleted = self.map.delete_in_stages(keys).await?;
-        Ok(Attempt::replied([Some(vec![Reply::unsigned(deleted)])]))
-    }
-
-    async fn attempt_draft(&mut self, writes: bool) -> Result<Attempt, MapError> {
-        // The first read of a small write may be stale, because the conditions of its transaction reveal that.
-        let is_fresh = !writes || self.conflicts > 0 || self.size > Size::Small;
+    /// Returns `None` after a pause if the cluster is so new that it would refuse sets.
+    async fn open_snapshot(&mut self, is_fresh: bool) -> Result<Option<Snapshot>, MapError> {
         let snapshot = match self.snapshot.take() {
             Some(snapshot) => snapshot,
             None => self.map.snapshot(is_fresh).await?,
         };
-        // A new cluster would refuse sets for a moment.
-        if writes && snapshot.is_at_first_level() && self.shared.cluster.is_starting() {
+        if snapshot.is_at_first_level() && self.writes() && self.shared.cluster.is_starting() {
             sleep(LEVEL_PAUSE).await;
-            return Ok(Attempt::Again);
+            return Ok(None);
         }
-        let drafted = self.execute(snapshot, is_fresh, None).await;
-        self.conclude(drafted).await
+        Ok(Some(snapshot))
     }
 
-    async fn conclude(&mut self, drafted: Drafted) -> Result<Attempt, MapError> {
-        match drafted? {
-            Ok(executed) => self.commit(executed).await,
-            Err(stopped) => self.after_stop(stopped),
-        }
-    }
-
-    async fn commit(&mut self, executed: Executed) -> Result<Attempt, MapError> {
-        let needs_check = executed.needs_check(self.units);
-        let Executed { achieved, serving, database, keys, overdue, txn, messages, to_verify, ranks, .. } =
-            executed;
-        let serving = serving.filter(|serving| !serving.is_empty());
-        if let Achieved::Replies(replies) = &achieved {
-            self.keep(replies.len());
-        }
-        if self.yields(&keys, serving.is_some()) {
-            return Ok(Attempt::Ended(Progress::Yielded));
-        }
-        let (map, has_changes) = (self.shared.databases.get(database), txn.is_some());
-        if let Some(overdue) = overdue.filter(|_| !self.has_advanced_time) {
-            self.has_advanced_time = true;
-            return map.advance_time(overdue).await.map(|()| Attempt::Again);
-        }
-        messages.iter().try_for_each(|messages| map.check_limits(messages)).map_err(MapError::Invalid)?;
-        let committed = match txn {
-            Some(txn) => match map.check_limits(&txn) {
-                Ok(()) => self.shared.runner.timed(map.commit(txn)).await,
-                Err(refusal) if self.units.len() == 1 && serving.is_none() => {
-                    return self.after_refusal(&txn.unpack(), refusal);
-                }
-                Err(refusal) => Err(MapError::Invalid(refusal)),
-            },
-            None if !needs_check => Ok(Some(LogIndex(0))),
-            None => Ok(map.are_unchanged(to_verify).await?.then_some(LogIndex(0))),
-        };
-        match committed {
-            Ok(Some(revision)) => self.shared.runner.kept_ranks.keep(ranks, &revision.into()),
-            Ok(None) => return Ok(self.after_conflict(has_changes.then_some(keys))),
-            Err(error) => return self.after_error(serving, error),
-        }
-        serving.into_iter().for_each(|serving| serving.finish(None));
-        if let Some(messages) = messages {
-            match self.shared.databases.default_map().commit(messages).await {
-                // The changes are committed, so the client must not be told that nothing was applied.
-                Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) if has_changes => {
-                    return Err(MapError::Unknown(refusal.0.into_owned()));
-                }
-                published => _ = published?,
+    /// Commits the messages of a draft of another database than 0, after its changes.
+    async fn publish(&self, messages: PackedTxn, has_changes: bool) -> Result<(), MapError> {
+        match self.shared.databases.default_map().commit(messages).await {
+            // The changes are committed, so the client must not be told that nothing was applied.
+            Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) if has_changes => {
+                Err(MapError::Unknown(refusal.0.into_owned()))
             }
+            published => published.map(drop),
         }
-        Ok(match achieved {
-            Achieved::Replies(replies) => Attempt::replied(replies),
-            Achieved::Upkeep => Attempt::Again,
-        })
     }
 
     /// Tells the lane which keys were used, if the units could not name all. Returns whether to give way to another batch.
@@ -323,25 +372,23 @@ impl<'a> Run<'a> {
     }
 
     /// The units before the one that has stopped run without it.
-    fn after_stop(&mut self, Stopped { nth, cause }: Stopped) -> Result<Attempt, MapError> {
+    fn after_stop(&mut self, Stopped { nth, cause }: Stopped) -> Result<Ending, MapError> {
         self.keep(nth.max(1));
         Ok(match cause {
-            _ if nth > 0 => Attempt::Again,
+            _ if nth > 0 => None,
             Cause::Failed(error) => return Err(error),
-            Cause::Waits(reserved) => Attempt::Ended(Progress::Waits(reserved)),
-            Cause::LacksMemory(bytes) => Attempt::Ended(Progress::LacksMemory(bytes)),
+            Cause::Waits(reserved) => Some(Progress::Waits(reserved)),
+            Cause::LacksMemory(bytes) => Some(Progress::LacksMemory(bytes)),
             // Reserved at once, so that it keeps its place before the next units of its lane.
             Cause::Outgrown(size, keys) => {
                 let is_next = self.lane.is_some() && self.units[0].writes();
-                Attempt::Ended(Progress::Outgrown(
-                    size,
-                    is_next.then(|| self.shared.runner.reservations.reserve(keys)),
-                ))
+                Some(Progress::Outgrown(size, is_next.then(|| self.shared.runner.reservations.reserve(keys))))
             }
         })
     }
 
-    fn after_error(&mut self, serving: Option<Serving>, error: MapError) -> Result<Attempt, MapError> {
+    /// Tells the served waiters of an error that is theirs, too. Returns it, unless another attempt can avoid it.
+    fn after_error(&mut self, serving: Option<Serving>, error: MapError) -> Result<(), MapError> {
         let is_alone = self.units.len() == 1;
         match (&error, serving) {
             (MapError::Unknown(_), Some(serving)) => serving.finish(Some(&error)),
@@ -351,7 +398,7 @@ impl<'a> Run<'a> {
             // The cause may be what the waiters do.
             (MapError::Invalid(_), Some(_)) if is_alone => {
                 self.may_serve = false;
-                return Ok(Attempt::Again);
+                return Ok(());
             }
             _ => {}
         }
@@ -360,7 +407,16 @@ impl<'a> Run<'a> {
 
     /// For a cluster that does not take large writes yet. A hash takes up to three times as much space in rows as in one
     /// value. So a transaction that is too large with rows gets another attempt without them.
-    fn after_refusal(&mut self, txn: &Txn, refusal: Refusal) -> Result<Attempt, MapError> {
+    fn after_refusal(
+        &mut self,
+        txn: &PackedTxn,
+        serving: Option<Serving>,
+        refusal: Refusal,
+    ) -> Result<(), MapError> {
+        if self.units.len() > 1 || serving.is_some() {
+            return self.after_error(serving, MapError::Invalid(refusal));
+        }
+        let txn = txn.unpack();
         // The value of a large collection only grows with the ranges of rows that wait for their removal. That of a list
         // grows with its gaps, where no wait helps.
         let has_backlog = |value: &[u8]| value.len() > BACKLOG_BYTES && Type::of(value) != Type::List;
@@ -375,15 +431,15 @@ impl<'a> Run<'a> {
             None if has_rows => self.refused_rows = Some(refusal),
             first => return Err(MapError::Invalid(first.unwrap_or(refusal))),
         }
-        Ok(Attempt::Again)
+        Ok(())
     }
 
     /// `keys` are those of the transaction. Without one, only the snapshot was stale.
-    fn after_conflict(&mut self, keys: Option<Vec<Key>>) -> Attempt {
+    fn after_conflict(&mut self, keys: Option<Vec<Key>>, deadline: Instant) -> Ending {
         self.conflicts += 1;
         if let Some((lane, keys)) = self.lane.zip(keys) {
             match self.shared.relay.link() {
-                Some(_) if lane.may_forward => return Attempt::Ended(Progress::BusyElsewhere),
+                Some(_) if lane.may_forward => return Some(Progress::BusyElsewhere),
                 None if self.conflicts > 1 => self.shared.relay.announce_busy(keys.into_iter()),
                 _ => {}
             }
@@ -392,27 +448,40 @@ impl<'a> Run<'a> {
         // The unit that needed a draft may be among the others.
         self.may_be_direct |= kept < self.units.len();
         self.keep(kept);
-        Attempt::Conflicted
+        // Give up once an attempt on a fresh snapshot has conflicted too, and the timeout is over. All units fail: they
+        // have waited just as long, and others wait in the lane.
+        let (attempts_min, refusal) = if self.size == Size::Small {
+            (2, KEYS_ARE_BUSY)
+        } else {
+            (LARGE_ATTEMPTS_MIN, KEYS_KEEP_CHANGING)
+        };
+        let is_over = self.conflicts >= attempts_min && Instant::now() >= deadline;
+        is_over.then(|| Progress::Done(vec![Err(MapError::Refused(refusal)); self.all_units]))
     }
 
+    fn open_draft(&self, snapshot: &Snapshot) -> Draft {
+        let draft = self
+            .map
+            .draft(snapshot)
+            .with_subscribers(Arc::clone(&self.shared.broker.counts) as _)
+            .with_size_max(self.size)
+            .with_whole_hashes(self.refused_rows.is_some());
+        match (self.lane, self.reservation) {
+            (Some(_), _) => draft.with_kept_ranks(&self.shared.runner.kept_ranks),
+            (None, Some(reservation)) => draft.with_source(|source| reservation.extend_by(source)),
+            (None, None) => draft.with_borrowed_ranks(&self.shared.runner.kept_ranks),
+        }
+    }
+
+    /// Runs the units, and the blocked commands that they can serve, on a draft of `snapshot`.
     async fn execute(
         &self,
+        draft: Draft,
         snapshot: Snapshot,
         is_fresh: bool,
         predecessors: Option<Vec<Arc<Uncommitted>>>,
     ) -> Drafted {
-        let (runner, waiters) = (&self.shared.runner, &self.shared.runner.of(self.map.database).waiters);
-        let draft = self
-            .map
-            .draft(&snapshot)
-            .with_subscribers(Arc::clone(&self.shared.broker.counts) as _)
-            .with_size_max(self.size)
-            .with_whole_hashes(self.refused_rows.is_some());
-        let draft = match (self.lane, self.reservation) {
-            (Some(_), _) => draft.with_kept_ranks(&runner.kept_ranks),
-            (None, Some(reservation)) => draft.with_source(|source| reservation.extend_by(source)),
-            (None, None) => draft.with_borrowed_ranks(&runner.kept_ranks),
-        };
+        let waiters = &self.shared.runner.of(self.map.database).waiters;
         let serves = self.lane.is_some() && self.may_serve && !waiters.lock().is_empty();
         let serving = serves.then(|| Serving::new(waiters.clone()));
         let execution = Execution { serving, earlier: self.earlier(), is_fresh, predecessors };
