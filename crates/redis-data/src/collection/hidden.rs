@@ -1,5 +1,16 @@
-//! Removes any number of members of a sorted set at once: their range of positions is hidden, and later steps remove
-//! the rows. Until then, the ranks in the rows count them.
+//! Removes any number of members of a large sorted set in one small transaction.
+//!
+//! Instead of deleting their rows, the set notes their range of [positions](super::ranks) as *hidden*. A timer then
+//! deletes the rows in steps. Until it has, the skip list still counts them, so reads go through this file, which skips
+//! the hidden ranges and corrects the ranks:
+//!
+//! ```text
+//! member        a  b [c  d  e] f  g     c, d and e are hidden
+//! stored rank   0  1  2  3  4  5  6     what the skip list counts
+//! rank          0  1           2  3     what clients see
+//! ```
+//!
+//! The ranges are sorted, and do not overlap. Each includes its start, but not its end.
 
 use bytes::{BufMut, Bytes};
 
@@ -10,6 +21,7 @@ use crate::codec::{put_bytes, put_len, take_bytes, take_count, take_each};
 use crate::source::Pairs;
 
 impl Large {
+    /// Encodes the ranges, for the value of the set's key.
     pub(super) fn put_hidden(&self, out: &mut Vec<u8>) {
         put_len(out, self.hidden.len());
         for Hidden { start, end, len } in &self.hidden {
@@ -19,6 +31,7 @@ impl Large {
         }
     }
 
+    /// Decodes what [`Self::put_hidden`] has written.
     pub(super) fn take_hidden(&mut self, rest: &mut Bytes) -> Option<()> {
         let take = |rest: &mut Bytes| {
             Some(Hidden { start: take_bytes(rest)?, end: take_bytes(rest)?, len: take_count(rest)? })
@@ -52,11 +65,13 @@ impl Large {
         self.hidden.splice(index..=index, parts.into_iter().filter(|part| part.len > 0));
     }
 
-    /// Removes the members from `start` (inclusive) to `end` (exclusive). Returns their number.
+    /// Removes the members from `start` (inclusive) to `end` (exclusive). Returns their number. They are only hidden if
+    /// they are too many or too large to delete at once.
     pub(super) fn remove_range(&mut self, start: Bytes, end: Bytes) -> usize {
         let mut seen = 0;
         let few = one_step(self.links((&start, &end), false).take(REMOVED_MAX + 1).inspect(|_| seen += 1));
-        if seen > few.len().min(REMOVED_MAX) {
+        let fit_one_step = seen == few.len() && seen <= REMOVED_MAX;
+        if !fit_one_step {
             return self.hide(start, end);
         }
         self.len = self.len.saturating_sub(few.len());
@@ -67,6 +82,7 @@ impl Large {
         few.len()
     }
 
+    /// Hides a range, and merges it with those that it touches. Returns the number of members that were visible in it.
     fn hide(&mut self, start: Bytes, end: Bytes) -> usize {
         let removed = self.rank(&end).saturating_sub(self.rank(&start));
         if removed == 0 {
@@ -82,12 +98,14 @@ impl Large {
         removed
     }
 
-    /// Removes the rows of some hidden members.
+    /// One step of the timer: deletes the rows of the first hidden members.
     pub(super) fn sweep_hidden(&mut self) {
-        let of_range = |Hidden { start, end, .. }: &Hidden| self.ranks.links(&self.rows, (start, end), false);
+        let of_range =
+            |Hidden { start, end, .. }: &Hidden| self.ranks.levels.links(&self.rows, (start, end), false);
         let step = one_step(self.hidden.iter().flat_map(of_range));
         self.remove_members(&step);
         let Some((last, _)) = step.last() else { return self.hidden.clear() };
+        // Drop the ranges that this step has emptied. The one in which it has stopped starts after `last`.
         let mut removed = step.len();
         self.hidden.retain_mut(|hidden| {
             let of_this = hidden.len.min(removed);
@@ -103,13 +121,14 @@ impl Large {
         self.ranks.rank(&self.rows, position)
     }
 
-    /// The number of members before a position.
+    /// The number of visible members before a position.
     pub(super) fn rank(&self, position: &[u8]) -> usize {
         if position == LAST_POSITION {
             return self.len;
         }
         let (before, later) =
             self.hidden.split_at(self.hidden.partition_point(|hidden| hidden.end <= position));
+        // A position within a hidden range has the rank of the start of that range.
         let position = later.first().map_or(position, |hidden| position.min(&hidden.start));
         self.stored_rank(position).saturating_sub(before.iter().map(|hidden| hidden.len).sum())
     }
@@ -120,19 +139,21 @@ impl Large {
         self.ranks.position_at(&self.rows, rank + before.iter().map(|hidden| hidden.len).sum::<usize>())
     }
 
-    /// Like [`Ranks::links`](super::Ranks::links), without hidden members.
+    /// The positions of the visible members from `start` (inclusive) to `end` (exclusive). Each has a *link*: the digest
+    /// of a long member, and nothing for others.
     pub(super) fn links<'a>(&'a self, (start, end): (&[u8], &[u8]), reverse: bool) -> Pairs<'a> {
         let later = &self.hidden[self.hidden.partition_point(|hidden| hidden.end <= start)..];
         let within = &later[..later.partition_point(|hidden| hidden.start < end)];
         if within.is_empty() {
-            return self.ranks.links(&self.rows, (start, end), reverse);
+            return self.ranks.levels.links(&self.rows, (start, end), reverse);
         }
         let (start, end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
+        // Read the visible stretches: before the first range, between each two, and after the last.
         Box::new((0..=within.len()).flat_map(move |nth| {
             let (before, later) = within.split_at(if reverse { within.len() - nth } else { nth });
             let from = before.last().map_or(&start, |hidden| &hidden.end);
             let to = later.first().map_or(&end, |hidden| &hidden.start);
-            self.ranks.links(&self.rows, (from, to), reverse)
+            self.ranks.levels.links(&self.rows, (from, to), reverse)
         }))
     }
 }

@@ -125,7 +125,7 @@ impl Large {
     }
 
     pub(super) fn encode(&mut self, kind: Kind) -> Encoded {
-        self.ranks.write(&mut self.rows);
+        self.ranks.levels.write(&mut self.rows);
         let due_ms = self.due_ms();
         if due_ms.is_none() && !self.has_long {
             let mut out = Type::Collection(kind).header(Layout::Rows);

@@ -73,7 +73,7 @@ impl Large {
             return Place::Short(position(score, member));
         }
         let stem = position(score, &member[..SHORT_BYTES_MAX]);
-        let first = self.ranks.links(&self.rows, (&after(&stem), &end_of(&stem)), false).next();
+        let first = self.ranks.levels.links(&self.rows, (&after(&stem), &end_of(&stem)), false).next();
         match first {
             None if self.may_add_long => Place::Long { stem, lower: None, upper: None },
             Some((first, link)) if !link.is_empty() && first.len() < SORTED_MEMBER_BYTES_MAX => {
@@ -91,6 +91,7 @@ impl Large {
             let (start, end) = (after(lower.as_ref().unwrap_or(&stem)), upper.as_ref().unwrap_or(&end));
             let between: Vec<Bytes> = self
                 .ranks
+                .levels
                 .level(&self.rows, level, (&start, end), false)
                 .map(|(position, _)| position)
                 .collect();
@@ -165,7 +166,7 @@ impl Large {
         if let Some(index) = self.hidden_at(position) {
             self.split_hidden(index, position);
         }
-        self.ranks.prepare_addition(&self.rows, self.len);
+        self.ranks.levels.prepare_addition(&self.rows, self.len);
         self.ranks.insert(&mut self.rows, position, link, ranks::height(digest));
     }
 
@@ -188,7 +189,7 @@ impl Large {
         let mut width = SPREAD_MIN;
         let (before, later, low, step) = loop {
             let side = |range: (&[u8], &[u8]), reverse| {
-                let mut all = self.ranks.links(&self.rows, range, reverse).fuse();
+                let mut all = self.ranks.levels.links(&self.rows, range, reverse).fuse();
                 let window: Vec<_> = all.by_ref().take(width).collect();
                 (window, all.next().map(|(outside, _)| Label::at(&outside).number))
             };

@@ -7,6 +7,7 @@ mod changes;
 mod channels;
 mod collections;
 mod kept_ranks;
+mod loaded;
 mod revision;
 mod size;
 mod slot;
@@ -25,12 +26,12 @@ use raftmap_state::{KeyHead, Operation, PublishEntry};
 
 pub use self::changes::Changes;
 pub use self::kept_ranks::{DraftRanks, KeptRanks};
+use self::loaded::Loaded;
 pub(crate) use self::slot::Expires;
 pub use self::slot::KeyState;
 use self::slot::{Content, Current, Read, Slot, memory_of_value};
 pub(crate) use self::tally::Effect;
-pub use self::tally::Invalid;
-use self::tally::{Loaded, Running, Tally};
+use self::tally::{Running, Tally};
 pub use self::uncommitted::Uncommitted;
 use self::uncommitted::{Stacked, place_of};
 use crate::collection::Type;
@@ -39,6 +40,17 @@ use crate::memory::{memory_of_rows, meter};
 use crate::refusal::{Refusal, WRONG_TYPE};
 use crate::source::Source;
 use crate::topic::Audience;
+
+/// Why a draft must not be committed.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Invalid {
+    /// This hash has more expired fields than one step removes.
+    Behind(Bytes),
+    /// It has met a limit.
+    Refused(Refusal),
+    /// It needs the memory of this size.
+    Outgrown(Size),
+}
 
 /// The uncommitted changes of some commands.
 pub struct Draft {

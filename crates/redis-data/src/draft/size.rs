@@ -3,8 +3,8 @@
 use bytes::Bytes;
 use raftmap_state::Operation;
 
-use super::Draft;
-use super::tally::{Effect, Invalid, Running};
+use super::tally::{Effect, Running};
+use super::{Draft, Invalid};
 use crate::limits::{ReplyLimit, Size};
 use crate::memory::{memory_of_rows, meter};
 use crate::refusal::Refusal;

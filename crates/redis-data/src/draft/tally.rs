@@ -1,18 +1,19 @@
-//! Counts what the commands of a draft read, write and keep in memory.
+//! Counts what the commands of a draft read, write and keep in memory. `size.rs` compares that with the limits.
+//!
+//! Bytes that are read, written or published are added up as commands run. The memory of the draft cannot be: it is
+//! *measured* by visiting all keys. So commands only estimate their growth, and the draft is measured again when the
+//! estimates have added up to a step. The steps grow with the draft, which keeps the cost per command constant.
 
 use std::cell::Cell;
 
-use bytes::Bytes;
+/// The next measurement is due when the draft may have grown by the largest of these: a fixed step, a part of its
+/// size, and some bytes for each of its keys.
+const STEP_BYTES: usize = 1 << 20;
+const STEP_DIVISOR: usize = 8;
+const STEP_BYTES_PER_KEY: usize = 32;
 
-use crate::limits::Size;
-use crate::refusal::Refusal;
-
-/// What is loaded is dropped when it has reached this size.
-const LOADED_BYTES_MAX: usize = 4 << 20;
-/// A draft is measured when it may have grown by this much, or by an eighth if that is more.
-const MEASURE_STEP_BYTES: usize = 1 << 20;
-
-/// The most that a command can do to the stored data.
+/// The most that a command can do to the stored data, in rising order. A draft that only removes may use more memory,
+/// and one that adds nothing is accepted on a full disk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Effect {
     #[default]
@@ -23,36 +24,17 @@ pub(crate) enum Effect {
     Adds,
 }
 
-/// The slots whose content was loaded or decoded lately.
-#[derive(Default)]
-pub(super) struct Loaded {
-    indexes: Vec<usize>,
-    bytes: usize,
-}
-
-impl Loaded {
-    pub(super) fn add(&mut self, index: usize, bytes: usize) {
-        self.indexes.push(index);
-        // Otherwise a script that keeps using one huge value would read it for each command.
-        self.bytes += bytes.min(LOADED_BYTES_MAX / 4);
-    }
-
-    /// The slots to shrink now: all or none.
-    pub(super) fn take_excess(&mut self) -> Vec<usize> {
-        if self.bytes < LOADED_BYTES_MAX { Vec::new() } else { std::mem::take(self).indexes }
-    }
-}
-
-/// The command that is running.
+/// The counts of the command that is running.
 #[derive(Default)]
 pub(super) struct Running {
     pub(super) effect: Effect,
-    /// What it adds to the key that it changes next.
+    /// The size of what it is about to store. This becomes part of [`Tally::written_bytes`] when it changes a key.
     pub(super) adding_bytes: Cell<usize>,
-    /// The size of the values that it has got, and may all hold at once.
+    /// The size of the values that it has read. They may all be in its reply, so the limit of replies applies.
     pub(super) got_bytes: usize,
 }
 
+/// The counts of all commands of a draft.
 #[derive(Default)]
 pub(super) struct Tally {
     /// The greatest effect of all commands.
@@ -62,6 +44,7 @@ pub(super) struct Tally {
     pub(super) written_bytes: usize,
     pub(super) published_bytes: usize,
     held_bytes: usize,
+    /// The estimated growth since `held_bytes` was measured.
     unmeasured_bytes: usize,
 }
 
@@ -75,23 +58,11 @@ impl Tally {
         self.unmeasured_bytes += bytes;
     }
 
-    /// Measuring visits all changes. These steps make its cost per command constant.
     pub(super) fn needs_measuring(&self, keys: usize) -> bool {
-        self.unmeasured_bytes >= MEASURE_STEP_BYTES.max(self.held_bytes / 8).max(keys * 32)
+        self.unmeasured_bytes >= STEP_BYTES.max(self.held_bytes / STEP_DIVISOR).max(keys * STEP_BYTES_PER_KEY)
     }
 
     pub(super) fn measured(&mut self, held_bytes: usize) {
         (self.held_bytes, self.unmeasured_bytes) = (held_bytes, 0);
     }
-}
-
-/// Why a draft must not be committed.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Invalid {
-    /// This hash has more expired fields than one step removes.
-    Behind(Bytes),
-    /// It has met a limit.
-    Refused(Refusal),
-    /// It needs the memory of this size.
-    Outgrown(Size),
 }

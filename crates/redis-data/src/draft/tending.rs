@@ -3,9 +3,8 @@
 use bytes::Bytes;
 use raftmap_state::{Operation, PutEntry};
 
-use super::Draft;
 use super::slot::{Read, Slot};
-use super::tally::Invalid;
+use super::{Draft, Invalid};
 use crate::collection::{Kind, Type};
 use crate::timers::key_timer;
 

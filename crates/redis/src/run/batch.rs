@@ -1,4 +1,9 @@
-//! The jobs that a lane runs together, and how they get their results.
+//! The start and the end of a batch.
+//!
+//! A [`Job`] has consecutive units of one client, who waits for their [`Progress`]. A *batch* is the jobs that a lane
+//! runs on one draft. The lane's worker takes the jobs that are [`fitting`], lets [`prepare`] collect their units, runs
+//! those, and passes the outcome to [`conclude`]. A run may complete only the first units: jobs that it has not reached
+//! return to the lane.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -21,14 +26,16 @@ const UNITS_MAX: usize = 2048;
 
 pub(super) type Jobs = Vec<Queued<Job>>;
 
-/// The first units, up to the size of a request.
+/// The first units that can share a transaction: small ones, up to the size of a request. Returns at least one.
 pub(super) fn within_size(units: &[Arc<Unit>]) -> &[Arc<Unit>] {
-    let mut bytes = 0;
+    let mut total_bytes = 0;
     let fitting = units.iter().take_while(|unit| {
-        let own = unit.bytes() + unit.watched.len();
-        bytes += own;
-        // Each key has at least a byte, so only long units need a closer look.
-        bytes <= REQUEST_BYTES_MAX && (Size::of(own, 0) == Size::Small || unit.size() == Size::Small)
+        let bytes = unit.bytes() + unit.watched.len();
+        total_bytes += bytes;
+        // Counting keys is slow. Each has at least a byte, so a short unit cannot have too many.
+        let keys_at_most = bytes;
+        total_bytes <= REQUEST_BYTES_MAX
+            && (Size::of(keys_at_most, 0) == Size::Small || unit.size() == Size::Small)
     });
     &units[..fitting.count().max(1)]
 }
@@ -42,16 +49,18 @@ pub(super) fn fitting() -> impl FnMut(&Job) -> bool {
     }
 }
 
-/// Ends the jobs that are not to run here any more. Returns the units of the others, if there are any.
+/// Ends the jobs that have timed out or belong at the leader. If any remain, returns their units and what their run may
+/// do.
 pub(super) fn prepare(batch: &mut Jobs, shared: &Shared, worker: Worker) -> Option<(Vec<Arc<Unit>>, InLane)> {
     let now = Instant::now();
-    let is_over = |job: &Job| (job.deadline <= now && job.failed_overlaps != 1) || job.results.is_closed();
-    for Queued { job, .. } in batch.extract_if(.., |queued| is_over(&queued.job)) {
-        drop(job.results.send(Progress::Done(vec![Err(MapError::Refused(KEYS_ARE_BUSY)); job.units.len()])));
+    for Queued { job, .. } in batch.extract_if(.., |queued| queued.job.is_overdue_or_abandoned(now)) {
+        let refusals = vec![Err(MapError::Refused(KEYS_ARE_BUSY)); job.units.len()];
+        job.end(Progress::Done(refusals));
     }
+    // While the leader runs a large unit, it takes all writes.
     if shared.relay.forwards_all() {
         let forwarded = batch.extract_if(.., |queued| queued.job.may_forward);
-        forwarded.for_each(|queued| drop(queued.job.results.send(Progress::BusyElsewhere)));
+        forwarded.for_each(|queued| queued.job.end(Progress::BusyElsewhere));
     }
     let jobs = || batch.iter().map(|queued| &queued.job);
     let lane = InLane {
@@ -62,7 +71,7 @@ pub(super) fn prepare(batch: &mut Jobs, shared: &Shared, worker: Worker) -> Opti
     (!batch.is_empty()).then(|| (jobs().flat_map(|job| &job.units).cloned().collect(), lane))
 }
 
-/// Removes and returns the jobs that have none of the first `units`.
+/// After the first `units` of a batch have run, removes and returns the jobs that come after them.
 pub(super) fn split_off(batch: &mut Jobs, mut units: usize) -> Jobs {
     let has_run = |queued: &&Queued<Job>| {
         let has_run = units > 0;
@@ -74,23 +83,27 @@ pub(super) fn split_off(batch: &mut Jobs, mut units: usize) -> Jobs {
 
 /// Tells the jobs what has become of their units. Returns those that have not run.
 pub(super) fn conclude(mut batch: Jobs, progress: Progress, shared: &Shared, database: usize) -> Jobs {
-    // The clients may have disconnected.
     match progress {
         Progress::Done(results) => {
             let (rest, mut results) = (split_off(&mut batch, results.len()), results.into_iter());
             for Queued { job, .. } in batch {
-                drop(job.results.send(Progress::Done(results.by_ref().take(job.units.len()).collect())));
+                // The last job may get fewer results than it has units. Its client submits the rest again.
+                let of_job = results.by_ref().take(job.units.len()).collect();
+                job.end(Progress::Done(of_job));
             }
             return rest;
         }
+        // The first unit cannot run yet, or not in a lane. Its client deals with that, and the other jobs go on.
         of_first @ (Progress::Waits(_) | Progress::LacksMemory(_) | Progress::Outgrown(..)) => {
-            drop(batch.remove(0).job.results.send(of_first))
+            batch.remove(0).job.end(of_first)
         }
+        // Another batch uses the same keys. All jobs run again after it.
         Progress::Yielded => batch.iter_mut().for_each(|queued| queued.job.has_yielded = true),
+        // Another server writes the same keys. Once they are marked as busy, clients forward their units to the leader.
         Progress::BusyElsewhere => {
             for Queued { job, .. } in batch.extract_if(.., |queued| queued.job.may_forward) {
                 shared.relay.note_busy(job.units.iter().flat_map(|unit| unit.lane_keys(database)));
-                drop(job.results.send(Progress::BusyElsewhere));
+                job.end(Progress::BusyElsewhere);
             }
         }
     }

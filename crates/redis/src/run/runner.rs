@@ -45,8 +45,22 @@ pub(super) struct Job {
     pub(super) may_forward: bool,
     /// Whether its batch was given up once, in favor of another one. That is not repeated, so that it cannot starve.
     pub(super) has_yielded: bool,
-    /// How often a chain has discarded its draft. After the first time, it runs again despite its deadline.
+    /// How often a chain has discarded its draft.
     pub(super) failed_overlaps: u32,
+}
+
+impl Job {
+    /// Whether its time is over, or its client has disconnected.
+    pub(super) fn is_overdue_or_abandoned(&self, now: Instant) -> bool {
+        // A draft can be discarded through the fault of an earlier one. That earns one more attempt, however late.
+        let has_extra_attempt = self.failed_overlaps == 1;
+        (self.deadline <= now && !has_extra_attempt) || self.results.is_closed()
+    }
+
+    /// Tells the client, unless it has disconnected.
+    pub(super) fn end(self, progress: Progress) {
+        drop(self.results.send(progress));
+    }
 }
 
 impl Runner {

@@ -1,34 +1,31 @@
-//! The order of a large sorted set, as a skip list in its rows.
+//! Reads and writes the levels of a [skip list](super::skip_list).
 //!
-//! Level 0 has a row for each member, named by its position: the score, then the member or [what stands for
-//! it](super::members). Each higher level has about one in 32 of the rows below it. Such a row counts the members from
-//! its position up to the next row of its level. So a rank takes a few short reads, and a change updates one or two rows
-//! of each level. Each higher level also has a row with the empty position, which counts the members before its first one.
+//! Each entry of a level is a row, named by the level and a position. Reading these rows is most of the cost of a change.
+//! So after enough changes, two parts are copied into memory, and read there:
 //!
-//! Those reads are most of the cost of a change. So the higher levels of a busy set stay in memory between drafts, and
-//! so does level 0 unless the set is large. Drafts that only read borrow them.
+//! | copy | levels | its changes reach the rows |
+//! |---|---|---|
+//! | `counts` | 1 to [`TOP`] | in [`Levels::write`], since many changes hit the same count |
+//! | `members` | 0, unless the set is large | at once |
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
-use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
 
-use super::rows::Rows;
+use crate::collection::rows::Rows;
 use crate::source::Pairs;
 
 /// The highest level. It has about 30 rows for a million members.
-pub(super) const TOP: u8 = 3;
-/// Each level has one in 2⁵ of the rows below it.
-const BITS_PER_LEVEL: u32 = 5;
+pub(in crate::collection) const TOP: u8 = 3;
 /// The first byte of the rows of level 0. The rows of fields come before it.
 const FIRST_PREFIX: u8 = 1;
 
-/// Loading the higher levels takes about as long as one change without them for each so many members.
+/// Loading the counts for this many members takes about as long as one change without them.
 const MEMBERS_PER_CHANGE: usize = 1024;
-/// For a larger set, that would stall its clients.
+/// The counts of a larger set are never loaded, because that would stall its clients.
 const LOADED_LEN_MAX: usize = 4 << 20;
-/// Likewise for level 0.
+/// The same two numbers for level 0.
 const MEMBERS_PER_CHANGE_OF_LEVEL_0: usize = 32;
 const LOADED_MEMBERS_MAX: usize = 1 << 14;
 /// The memory for a loaded row, besides its position.
@@ -37,39 +34,19 @@ const ROW_BYTES: usize = 96;
 /// Sorts after all positions, because no score has this encoding.
 pub(crate) const LAST_POSITION: &[u8] = &[0xff; 8];
 
-/// What is remembered of the ranks of a set at one revision.
+/// The copies for one set at one revision. Without them, all methods use the rows.
 #[derive(Default)]
-pub(crate) struct Ranks {
+pub(in crate::collection) struct Levels {
     /// The counts of the levels from 1 on, by position.
-    loaded: Option<[BTreeMap<Bytes, Count>; TOP as usize]>,
-    bytes: usize,
-    /// The links of level 0, by position. The rows have them too.
+    counts: Option<[BTreeMap<Bytes, Count>; TOP as usize]>,
+    counts_bytes: usize,
+    /// The levels and positions of the counts that differ from their rows.
+    unwritten: Vec<(u8, Bytes)>,
+    /// The [links](Self::links) of level 0, by position.
     members: Option<BTreeMap<Bytes, Bytes>>,
     members_bytes: usize,
-    /// How many changes had to read them from rows.
+    /// The number of changes so far, which tells when a copy pays.
     slow_changes: usize,
-    /// The loaded counts that differ from their rows.
-    unwritten: Vec<(u8, Bytes)>,
-    /// Other ranks of the same revision. They are given up with the first change.
-    borrowed: Option<SharedRanks>,
-}
-
-/// Ranks that any number of drafts read, until one takes them to change them. Then the others read rows again.
-#[derive(Clone)]
-pub(crate) struct SharedRanks(Arc<RwLock<Ranks>>);
-
-impl SharedRanks {
-    pub(crate) fn new(ranks: Ranks) -> Self {
-        Self(Arc::new(RwLock::new(Ranks { borrowed: None, ..ranks })))
-    }
-
-    pub(crate) fn lend(&self) -> Ranks {
-        Ranks { borrowed: Some(self.clone()), ..Ranks::default() }
-    }
-
-    pub(crate) fn take(self) -> Ranks {
-        std::mem::take(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
-    }
 }
 
 struct Count {
@@ -77,16 +54,11 @@ struct Count {
     is_unwritten: bool,
 }
 
-/// The highest level that has a row for the member with this digest.
-pub(super) fn height(digest: u128) -> u8 {
-    u8::try_from(digest.trailing_zeros() / BITS_PER_LEVEL).map_or(TOP, |height| height.min(TOP))
-}
-
 fn row_name(level: u8, position: &[u8]) -> Bytes {
     [&[FIRST_PREFIX + level], position].concat().into()
 }
 
-pub(super) fn link_at(rows: &Rows, position: &[u8]) -> Bytes {
+pub(in crate::collection) fn link_at(rows: &Rows, position: &[u8]) -> Bytes {
     rows.get(&row_name(0, position)).unwrap_or_default()
 }
 
@@ -98,15 +70,15 @@ fn write_count(rows: &mut Rows, level: u8, position: &[u8], count: usize) {
     rows.set(row_name(level, position), Bytes::copy_from_slice(&(count as u64).to_le_bytes()));
 }
 
-impl Ranks {
-    /// The memory that it takes.
-    pub(crate) fn bytes(&self) -> usize {
-        size_of::<Self>() + self.bytes + self.members_bytes
+impl Levels {
+    /// The memory for the copies.
+    pub(super) fn bytes(&self) -> usize {
+        self.counts_bytes + self.members_bytes
     }
 
     /// The positions of the members from `start` (inclusive) to `end` (exclusive). Each has a *link*: the digest of a long
     /// member, and nothing for others.
-    pub(super) fn links<'a>(
+    pub(in crate::collection) fn links<'a>(
         &'a self,
         rows: &'a Rows,
         (start, end): (&[u8], &[u8]),
@@ -122,7 +94,7 @@ impl Ranks {
     }
 
     /// The positions of a level from `start` (inclusive) to `end` (exclusive), with their counts.
-    pub(super) fn level<'a>(
+    pub(in crate::collection) fn level<'a>(
         &'a self,
         rows: &'a Rows,
         level: u8,
@@ -132,7 +104,7 @@ impl Ranks {
         if level == 0 {
             return Box::new(self.links(rows, (start, end), reverse).map(|(position, _)| (position, 1)));
         }
-        let Some(loaded) = self.loaded.as_ref().filter(|_| start < end) else {
+        let Some(loaded) = self.counts.as_ref().filter(|_| start < end) else {
             let rows = rows.range(&row_name(level, start), &row_name(level, end), reverse);
             return Box::new(rows.map(|(name, count)| (name.slice(1..), decode_count(count))));
         };
@@ -143,17 +115,16 @@ impl Ranks {
 
     /// Call this before each change of a set with `len` members. It loads the levels once that pays.
     pub(super) fn prepare(&mut self, rows: &Rows, len: usize) {
-        self.borrowed = None;
         self.slow_changes += 1;
-        if self.loaded.is_none() && len <= LOADED_LEN_MAX && self.slow_changes > 2 + len / MEMBERS_PER_CHANGE
+        if self.counts.is_none() && len <= LOADED_LEN_MAX && self.slow_changes > 2 + len / MEMBERS_PER_CHANGE
         {
             self.load_counts(rows);
         }
     }
 
     /// Call this too before a member is added. It loads level 0 once that pays, which it never does for removals alone.
-    pub(super) fn prepare_addition(&mut self, rows: &Rows, len: usize) {
-        let is_busy = self.loaded.is_some() && self.slow_changes > 8 + len / MEMBERS_PER_CHANGE_OF_LEVEL_0;
+    pub(in crate::collection) fn prepare_addition(&mut self, rows: &Rows, len: usize) {
+        let is_busy = self.counts.is_some() && self.slow_changes > 8 + len / MEMBERS_PER_CHANGE_OF_LEVEL_0;
         if is_busy && self.members.is_none() {
             self.slow_changes = 0;
             // Unlike `len`, this includes hidden members.
@@ -185,12 +156,12 @@ impl Ranks {
             });
             counts.collect()
         });
-        (self.loaded, self.bytes) = (Some(loaded), bytes);
+        (self.counts, self.counts_bytes) = (Some(loaded), bytes);
     }
 
     /// Writes the counts that have changed in memory.
-    pub(super) fn write(&mut self, rows: &mut Rows) {
-        let Some(loaded) = &mut self.loaded else { return };
+    pub(in crate::collection) fn write(&mut self, rows: &mut Rows) {
+        let Some(loaded) = &mut self.counts else { return };
         for (level, position) in self.unwritten.drain(..) {
             if let Some(count) = loaded[usize::from(level) - 1].get_mut(&position) {
                 count.is_unwritten = false;
@@ -200,22 +171,22 @@ impl Ranks {
     }
 
     /// The last row of a level before `position`.
-    fn before(&self, rows: &Rows, level: u8, position: &[u8]) -> (Bytes, usize) {
+    pub(super) fn before(&self, rows: &Rows, level: u8, position: &[u8]) -> (Bytes, usize) {
         self.level(rows, level, (&[], position), true).next().unwrap_or_default()
     }
 
-    fn set_count(&mut self, rows: &mut Rows, level: u8, position: &[u8], members: usize) {
-        let Some(loaded) = &mut self.loaded else { return write_count(rows, level, position, members) };
+    pub(super) fn set_count(&mut self, rows: &mut Rows, level: u8, position: &[u8], members: usize) {
+        let Some(loaded) = &mut self.counts else { return write_count(rows, level, position, members) };
         let position = Bytes::copy_from_slice(position);
         self.unwritten.push((level, position.clone()));
         let bytes = ROW_BYTES + position.len();
         let before = loaded[usize::from(level) - 1].insert(position, Count { members, is_unwritten: true });
-        self.bytes += if before.is_none() { bytes } else { 0 };
+        self.counts_bytes += if before.is_none() { bytes } else { 0 };
     }
 
     /// Adds to the count of the last row of a level before `position`.
-    fn add(&mut self, rows: &mut Rows, level: u8, position: &[u8], change: isize) {
-        let before = self.loaded.as_mut().and_then(|loaded| {
+    pub(super) fn add(&mut self, rows: &mut Rows, level: u8, position: &[u8], change: isize) {
+        let before = self.counts.as_mut().and_then(|loaded| {
             loaded[usize::from(level) - 1].range_mut::<[u8], _>((Unbounded, Excluded(position))).next_back()
         });
         let Some((previous, count)) = before else {
@@ -228,7 +199,21 @@ impl Ranks {
         }
     }
 
-    pub(super) fn insert(&mut self, rows: &mut Rows, position: &[u8], link: Bytes, height: u8) {
+    /// Removes an entry of a level above 0. Returns its count.
+    pub(super) fn remove_count(&mut self, rows: &mut Rows, level: u8, position: &[u8]) -> usize {
+        let count = match &mut self.counts {
+            Some(loaded) => {
+                self.counts_bytes = self.counts_bytes.saturating_sub(ROW_BYTES + position.len());
+                loaded[usize::from(level) - 1].remove(position).map(|count| count.members)
+            }
+            None => rows.get(&row_name(level, position)).map(decode_count),
+        };
+        rows.remove(row_name(level, position));
+        count.unwrap_or(0)
+    }
+
+    /// Adds an entry to level 0. Drops the copy of that level if the set has outgrown it.
+    pub(super) fn insert_member(&mut self, rows: &mut Rows, position: &[u8], link: Bytes) {
         if let Some(members) = &mut self.members {
             members.insert(Bytes::copy_from_slice(position), link.clone());
             self.members_bytes += ROW_BYTES + position.len();
@@ -237,73 +222,16 @@ impl Ranks {
             }
         }
         rows.set(row_name(0, position), link);
-        for at in 1..=height {
-            // The new row splits the count of the previous one.
-            let (previous, count) = self.before(rows, at, position);
-            let kept = self.level(rows, at - 1, (&previous, position), false).map(|(_, count)| count).sum();
-            self.set_count(rows, at, &previous, kept);
-            self.set_count(rows, at, position, (count + 1).saturating_sub(kept));
-        }
-        (height + 1..=TOP).for_each(|at| self.add(rows, at, position, 1));
     }
 
-    pub(super) fn remove(&mut self, rows: &mut Rows, position: &[u8], height: u8) {
+    pub(super) fn remove_member(&mut self, rows: &mut Rows, position: &[u8]) {
         if self.members.as_mut().is_some_and(|members| members.remove(position).is_some()) {
             self.members_bytes -= ROW_BYTES + position.len();
         }
         rows.remove(row_name(0, position));
-        for at in 1..=height {
-            let count = match &mut self.loaded {
-                Some(loaded) => {
-                    self.bytes = self.bytes.saturating_sub(ROW_BYTES + position.len());
-                    loaded[usize::from(at) - 1].remove(position).map(|count| count.members)
-                }
-                None => rows.get(&row_name(at, position)).map(decode_count),
-            };
-            rows.remove(row_name(at, position));
-            self.add(rows, at, position, count.unwrap_or(0).cast_signed() - 1);
-        }
-        (height + 1..=TOP).for_each(|at| self.add(rows, at, position, -1));
     }
 
-    /// Passes on the ranks that have a level in memory, if any have. No row is read under the lock, so a draft that takes
-    /// the borrowed ones waits for microseconds.
-    fn with_level<T>(&self, level: u8, read: impl FnOnce(&Self) -> T) -> T {
-        let borrowed = self.borrowed.as_ref().map(|it| it.0.read().unwrap_or_else(PoisonError::into_inner));
-        let borrowed =
-            borrowed.filter(|it| if level == 0 { it.members.is_some() } else { it.loaded.is_some() });
-        read(borrowed.as_deref().unwrap_or(self))
-    }
-
-    /// The number of members before `position`.
-    pub(super) fn rank(&self, rows: &Rows, position: &[u8]) -> usize {
-        let (mut start, mut rank) = (Bytes::new(), 0);
-        self.with_level(TOP, |ranks| {
-            for at in (1..=TOP).rev() {
-                // The last row before the position can also count members after it, so the level below splits it.
-                let mut last_count = 0;
-                for (next, count) in ranks.level(rows, at, (&start.clone(), position), false) {
-                    (start, rank, last_count) = (next, rank + last_count, count);
-                }
-            }
-        });
-        rank + self.with_level(0, |ranks| ranks.level(rows, 0, (&start, position), false).count())
-    }
-
-    /// The position of the member with this rank, which must exist.
-    pub(super) fn position_at(&self, rows: &Rows, mut rank: usize) -> Bytes {
-        let mut start = Bytes::new();
-        for at in (0..=TOP).rev() {
-            self.with_level(at, |ranks| {
-                for (next, count) in ranks.level(rows, at, (&start.clone(), LAST_POSITION), false) {
-                    start = next;
-                    if rank < count {
-                        break;
-                    }
-                    rank -= count;
-                }
-            });
-        }
-        start
+    pub(super) fn is_in_memory(&self, level: u8) -> bool {
+        if level == 0 { self.members.is_some() } else { self.counts.is_some() }
     }
 }
