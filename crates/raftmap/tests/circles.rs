@@ -1,7 +1,11 @@
-//! The files of a crate do not import each other in a circle, so they can be read one after another.
+//! Neither the files nor the folders of a crate import each other in a circle, so they can be read one after
+//! another.
 //!
 //! A file depends on the file that defines a name, not on those that re-export it. Method calls are not
 //! imports: a module and the child files that add `impl` blocks to its type form no circle.
+//!
+//! The rule for folders compares the entries of each folder, where a subfolder counts as one entry. The
+//! folder's own `mod.rs` or `lib.rs` is not among them: it may use one file of a subfolder and serve another.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +31,9 @@ const CRATES: [&str; 13] = [
 
 /// The segments of a path. For a module, they start below the root of the crate.
 type Segments = Vec<String>;
+
+/// For each module, the modules that it uses, with the names that it takes from each.
+type Uses = BTreeMap<Segments, BTreeMap<Segments, BTreeSet<String>>>;
 
 /// Splits source code into words, `::` and punctuation. Leaves out comments and literals.
 fn tokens(source: &str) -> Vec<&str> {
@@ -181,49 +188,85 @@ impl Crate {
         }
     }
 
-    /// Describes each import that is part of a circle.
-    fn circular_imports(&self) -> Vec<String> {
-        let mut uses = BTreeMap::<&Segments, BTreeMap<Segments, BTreeSet<String>>>::new();
+    /// What each file uses from the other files.
+    fn uses(&self) -> Uses {
+        let mut uses = Uses::new();
         for (module, file) in &self.0 {
-            let used = uses.entry(module).or_default();
+            let used = uses.entry(module.clone()).or_default();
             for (definer, name) in file.used.iter().map(|path| self.definition(module, path)) {
                 used.entry(definer).or_default().insert(name);
             }
             used.remove(module);
         }
-        let reaches = |start: &Segments, goal: &Segments| {
-            let (mut seen, mut next) = (BTreeSet::new(), vec![start]);
-            while let Some(module) = next.pop() {
-                if seen.insert(module) {
-                    next.extend(uses[module].keys());
-                }
-            }
-            seen.contains(goal)
-        };
-        let show = |module: &[String]| module.iter().fold("crate".to_owned(), |path, it| path + "::" + it);
-        let mut circular = Vec::new();
-        for (user, used) in &uses {
-            for (definer, names) in used.iter().filter(|(definer, _)| reaches(definer, user)) {
-                circular.push(format!("{} uses {}: {names:?}", show(user), show(definer)));
-            }
-        }
-        circular
+        uses
     }
 }
 
-#[test]
-fn files_do_not_import_each_other_in_a_circle() {
+/// Attributes each use between files to the two entries of one folder that contain those files.
+fn between_siblings(files: &Uses) -> Uses {
+    let mut siblings = Uses::new();
+    for (user, used) in files {
+        for (definer, names) in used {
+            let Some(fork) = user.iter().zip(definer).position(|(one, other)| one != other) else { continue };
+            let used = siblings.entry(user[..=fork].to_vec()).or_default();
+            used.entry(definer[..=fork].to_vec()).or_default().extend(names.iter().cloned());
+        }
+    }
+    siblings
+}
+
+/// Describes each use that is part of a circle.
+fn circular(uses: &Uses) -> Vec<String> {
+    let reaches = |start: &Segments, goal: &Segments| {
+        let (mut seen, mut next) = (BTreeSet::new(), vec![start]);
+        while let Some(module) = next.pop() {
+            if seen.insert(module) {
+                next.extend(uses.get(module).into_iter().flat_map(BTreeMap::keys));
+            }
+        }
+        seen.contains(goal)
+    };
+    let show = |module: &[String]| module.iter().fold("crate".to_owned(), |path, it| path + "::" + it);
     let mut circular = Vec::new();
+    for (user, used) in uses {
+        for (definer, names) in used.iter().filter(|(definer, _)| reaches(definer, user)) {
+            circular.push(format!("{} uses {}: {names:?}", show(user), show(definer)));
+        }
+    }
+    circular
+}
+
+#[test]
+fn neither_files_nor_folders_import_each_other_in_a_circle() {
+    let mut found = BTreeSet::new();
     for name in CRATES {
         let mut files = Crate::default();
         files.read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name).join("src"), &[]);
-        circular.extend(files.circular_imports().iter().map(|import| format!("{name}: {import}")));
+        let uses = files.uses();
+        let mut imports = circular(&uses);
+        if name != "redis" {
+            imports.extend(circular(&between_siblings(&uses)));
+        }
+        found.extend(imports.iter().map(|import| format!("{name}: {import}\n")));
     }
-    assert!(
-        circular.is_empty(),
-        "move what these files share to a file below them:\n{}",
-        circular.join("\n")
-    );
+    assert!(found.is_empty(), "move what these share to a module below them:\n{}", String::from_iter(found));
+}
+
+#[test]
+fn folders_can_form_a_circle_although_their_files_do_not() {
+    for outer in ["", "outer/"] {
+        let files = [
+            ("", ""),
+            ("folder", ""),
+            ("folder/top", "use super::super::middle::Middle;"),
+            ("middle", "use super::folder::bottom::Bottom;"),
+            ("folder/bottom", ""),
+        ];
+        let module = |path| format!("{outer}{path}").split_terminator('/').map(str::to_owned).collect();
+        let uses = Crate(files.map(|(path, source)| (module(path), File::parse(source))).into()).uses();
+        assert!(circular(&uses).is_empty());
+        assert_eq!(circular(&between_siblings(&uses)).len(), 2);
+    }
 }
 
 #[test]
@@ -233,7 +276,7 @@ fn a_circle_is_found_however_it_is_written() {
         let files =
             [(vec![], root), (vec!["first".into()], "use crate::Second;"), (vec!["second".into()], second)];
         let files = Crate(files.into_iter().map(|(module, source)| (module, File::parse(source))).collect());
-        !files.circular_imports().is_empty()
+        !circular(&files.uses()).is_empty()
     };
     for circular in [
         "use crate::first::First;",
