@@ -11,7 +11,7 @@ use clap_mangen::Man;
 use raftmap::backup::OutFile;
 
 use super::exit::{self, Failure};
-use super::output;
+use crate::io::output;
 
 const COMPLETIONS: &str = "\
 Examples:

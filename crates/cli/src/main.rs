@@ -1,24 +1,16 @@
-//! The `raftmap` program. Each command has its own file; the table lists what they share.
+//! The `raftmap` program. Each command has a module of its name.
 //!
 //! | module | contents |
 //! |---|---|
-//! | `allocator` | the memory allocator |
-//! | `arguments` | the order of arguments, and errors about them |
-//! | `exit` | exit codes and error messages |
-//! | `connect` | options for the connection to a cluster |
-//! | `settings` | settings of a server from options, environment and file |
-//! | `encoding` | keys and values in arguments and output |
-//! | `ttl` | options for the expiry of a key |
-//! | `text` | text from files and pipes, with size limits |
-//! | `output` | standard output |
-//! | `explain`, `summary` | the state of servers, and what they store, in words |
-//! | `backup_file` | backups from files and pipes |
-//! | `confirm` | the question before a step that cannot be undone |
-//! | `processes` | a process with all processes that it started |
-//! | `sink` | output files, and standard output for large output |
-//! | `request` | commands that send a request to a cluster; `shell` runs them, too |
-//! | `live` | the live terminal views of `top` and `demo` |
-//! | all others | one command each |
+//! | `keys` | `get`, `put`, `scan`, `watch`, `lock` and the other commands on keys |
+//! | `server` | `serve`, `etcd`, `dev`, `config` |
+//! | `setup` | `certs`, `token`, `init`, `member` |
+//! | `monitor` | `status`, `top`, `console` |
+//! | `backups` | `backup`, `check`, `restore`, `revert`, `recover` |
+//! | `import`, `export`, `shell`, `bench`, `demo`, `completions` | the command of that name |
+//! | `client` | the connection to a cluster |
+//! | `io` | files, pipes and standard output |
+//! | `arguments`, `exit` | the order of arguments; exit codes and error messages |
 
 /// Prints a line to standard error. Unlike `eprintln!`, it does not panic if standard error is closed: the exit code
 /// must not depend on that.
@@ -29,69 +21,29 @@ macro_rules! note {
     }};
 }
 
-mod add;
-mod allocator;
 mod arguments;
-mod backup;
-mod backup_file;
+mod backups;
 mod bench;
-mod cas;
-mod certs;
-mod check;
-mod check_backups;
-mod cluster_label;
-mod cluster_time;
+mod client;
 mod completions;
-mod config;
-mod confirm;
-mod connect;
-mod console;
-mod count;
-mod del;
 mod demo;
-mod dev;
-mod encoding;
-mod etcd;
 mod exit;
-mod explain;
 mod export;
-mod extend;
-mod get;
 mod import;
-mod init;
-mod live;
-mod lock;
-mod map;
-mod map_notes;
-mod member;
-mod output;
-mod packing;
-mod processes;
-mod put;
-mod recover;
-mod request;
-mod restore;
-mod revert;
-mod scan;
-mod serve;
-mod settings;
+mod io;
+mod keys;
+mod monitor;
+mod server;
+mod setup;
 mod shell;
-mod sink;
-mod status;
-mod summary;
-mod text;
-mod token;
-mod top;
-mod ttl;
-mod watch;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 
+use self::client::request::Once;
 use self::exit::Failure;
-use self::request::Once;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -127,49 +79,49 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    Certs(certs::Certs),
-    Token(token::Token),
-    Init(init::Init),
-    Serve(Box<serve::Serve>),
-    Etcd(serve::as_etcd::AsEtcd),
-    Get(Once<get::Get>),
-    Put(Once<put::Put>),
-    Del(Once<del::Del>),
-    Cas(Once<cas::Cas>),
-    Add(Once<add::Add>),
-    Extend(Once<extend::Extend>),
-    Scan(Once<scan::Scan>),
-    Count(Once<count::Count>),
-    Watch(Once<watch::Watch>),
-    Lock(lock::Lock),
+    Certs(setup::certs::Certs),
+    Token(setup::token::Token),
+    Init(setup::init::Init),
+    Serve(Box<server::serve::Serve>),
+    Etcd(server::serve::as_etcd::AsEtcd),
+    Get(Once<keys::get::Get>),
+    Put(Once<keys::put::Put>),
+    Del(Once<keys::del::Del>),
+    Cas(Once<keys::cas::Cas>),
+    Add(Once<keys::add::Add>),
+    Extend(Once<keys::extend::Extend>),
+    Scan(Once<keys::scan::Scan>),
+    Count(Once<keys::count::Count>),
+    Watch(Once<keys::watch::Watch>),
+    Lock(keys::lock::Lock),
     Import(import::Import),
     Export(export::Export),
     Shell(shell::Shell),
-    Console(console::Console),
-    Status(Once<status::Status>),
-    Top(top::Top),
-    Map(map::Map),
-    Member(member::Member),
-    Backup(backup::Backup),
-    Revert(revert::Revert),
-    Restore(restore::Restore),
-    Check(check::Check),
-    Recover(recover::Recover),
+    Console(monitor::console::Console),
+    Status(Once<monitor::status::Status>),
+    Top(monitor::top::Top),
+    Map(keys::map::Map),
+    Member(setup::member::Member),
+    Backup(backups::backup::Backup),
+    Revert(backups::revert::Revert),
+    Restore(backups::restore::Restore),
+    Check(backups::check::Check),
+    Recover(backups::recover::Recover),
     Bench(bench::Bench),
-    Dev(dev::Dev),
+    Dev(server::dev::Dev),
     Demo(demo::Demo),
-    Config(config::Config),
+    Config(server::config::Config),
     Completions(completions::Completions),
     Man(completions::ManPages),
 }
 
 fn main() -> ExitCode {
-    allocator::adapt_to_memory();
+    server::allocator::adapt_to_memory();
     // Must precede any use of TLS. It fails only if a provider is already installed, which is harmless.
     let _installed = rustls::crypto::aws_lc_rs::default_provider().install_default();
     // `raftmap lock` starts this program again, as a watchdog for the command that it runs.
-    if lock::guard::is_guard() {
-        return lock::guard::run();
+    if keys::lock::guard::is_guard() {
+        return keys::lock::guard::run();
     }
     match arguments().and_then(|arguments| run(arguments.command)) {
         Ok(()) => ExitCode::SUCCESS,
@@ -180,15 +132,15 @@ fn main() -> ExitCode {
 /// The definition of all commands and arguments.
 fn definition() -> clap::Command {
     fn ignoring_case(command: clap::Command) -> clap::Command {
-        command.mut_args(settings::ignoring_case).mut_subcommands(ignoring_case)
+        command.mut_args(server::settings::ignoring_case).mut_subcommands(ignoring_case)
     }
     arguments::with_negative_numbers(ignoring_case(Arguments::command()))
-        .mut_subcommand("serve", settings::with_variables)
+        .mut_subcommand("serve", server::settings::with_variables)
 }
 
 /// Parses the arguments of this process. Exits if they ask for help or are invalid.
 fn arguments() -> Result<Arguments, Failure> {
-    if let Some(etcd) = serve::as_etcd::AsEtcd::of_this_process()? {
+    if let Some(etcd) = server::serve::as_etcd::AsEtcd::of_this_process()? {
         return Ok(Arguments { command: Command::Etcd(etcd) });
     }
     let mut command = definition();
@@ -196,10 +148,10 @@ fn arguments() -> Result<Arguments, Failure> {
     let program = given.next();
     let given: Vec<OsString> = program.into_iter().chain(arguments::options_last(&command, given)).collect();
     given.get(1).map_or(Ok(()), |name| arguments::check_name(name))?;
-    if let Some(file) = settings::file_of(&command, &given) {
+    if let Some(file) = server::settings::file_of(&command, &given) {
         let mut read = Ok(());
         command = command.mut_subcommand("serve", |serve| {
-            settings::with_file(serve.clone(), &file).map_or_else(
+            server::settings::with_file(serve.clone(), &file).map_or_else(
                 |failure| {
                     read = Err(failure);
                     serve
@@ -209,7 +161,7 @@ fn arguments() -> Result<Arguments, Failure> {
         });
         read?;
     }
-    let mut command = connect::without_overridden_variables(command, &given);
+    let mut command = client::connect::without_overridden_variables(command, &given);
     let parsed = command.try_get_matches_from_mut(given).and_then(|matches| {
         Arguments::from_arg_matches(&matches).map_err(|error| error.format(&mut command))
     });
@@ -290,7 +242,7 @@ mod tests {
     /// The connection's options are the same everywhere: they come last, under their own heading.
     #[test]
     fn every_help_text_lists_the_connection_options_last() {
-        let connect = connect::ConnectArgs::augment_args(clap::Command::new("connect"));
+        let connect = client::connect::ConnectArgs::augment_args(clap::Command::new("connect"));
         let connection_ids: Vec<_> = connect.get_arguments().map(clap::Arg::get_id).collect();
         fn walk(command: &clap::Command, connection_ids: &[&clap::Id], seen: &mut usize) {
             let name = command.get_name();

@@ -7,8 +7,9 @@ use tokio::time::Instant;
 
 use crate::client::Client;
 use crate::error::{AccessRefusal, Cause, SetupError, SetupFailure};
-use crate::network::{Cluster, Config, Endpoint, Security};
+use crate::network::{Cluster, Config, Endpoint};
 use crate::retry::Failed;
+use crate::security::Security;
 use crate::servers::Servers;
 use crate::timeouts::{DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_IDLE_TIMEOUT, DEFAULT_TIMEOUT, Timeouts};
 use crate::validity;

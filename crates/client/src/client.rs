@@ -23,7 +23,7 @@ use crate::retry::{Failed, History, Next};
 use crate::servers::{Server, Servers};
 use crate::session::{Sequence, SessionSlot, WaitingSessions};
 use crate::timeouts::{Timeouts, sending_time};
-use crate::typed::Turns;
+use crate::turns::Turns;
 use crate::write_limit::{IN_FLIGHT_BYTES_MAX, WriteLimit};
 
 /// A client of one map of a cluster: the default one, unless it was created by [`Client::map`]. Clones are cheap and

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use crate::client::Client;
 use crate::error::SetupError;
-use crate::network::{Identity, Security, Tls};
+use crate::security::{Identity, Security, Tls};
 
 /// More than any certificate or token. Reading stops here if a variable names a device by mistake.
 const FILE_BYTES_MAX: u64 = 16 << 20;

@@ -101,9 +101,11 @@ mod read;
 mod retry;
 mod revert;
 mod scan;
+mod security;
 mod servers;
 mod session;
 mod timeouts;
+mod turns;
 mod txn;
 pub mod typed;
 mod validity;
@@ -129,14 +131,15 @@ pub use lock::{Lock, LockRequest};
 #[doc(hidden)]
 pub use lookup::{look_up, look_up_within};
 pub use maps::Cleared;
+pub use network::SCANS_MAX;
 #[doc(hidden)]
 pub use network::{CLUSTER_HEADER, ClusterMark, HttpConnection, ReportedIdentity, connect_to_any, set_login};
-pub use network::{Identity, SCANS_MAX, Security, Tls};
 pub use raftmap_proto::v1::failure::Code;
 /// Messages of the protocol, for [`Client::members`] and [`Client::status`]. Use the types of [`cluster`] instead.
 pub use raftmap_proto::v1::{MemberAddresses, MemberStatus, MembersResponse, StatusResponse};
 pub use read::{Get, GetMany, Values};
 pub use scan::{Entries, Page, Pages, Scan};
+pub use security::{Identity, Security, Tls};
 #[doc(hidden)]
 pub use session::{Sequence, SessionSlot};
 pub use timeouts::{DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_TIMEOUT, TIMEOUT_MAX};

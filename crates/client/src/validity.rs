@@ -9,7 +9,7 @@ use rustls::server::WebPkiClientVerifier;
 use rustls::{AlertDescription, Error, RootCertStore};
 use time::OffsetDateTime;
 
-use crate::network::{Security, Tls};
+use crate::security::{Security, Tls};
 
 /// Rewrites a TLS error about a certificate that is not valid at present, with dates. `whose` names the owner of the
 /// certificate and `by` the owner of the clock, for example "the server's". Returns `None` for other errors.

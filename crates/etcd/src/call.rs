@@ -13,9 +13,9 @@ use raftmap::state::{Records, RecordsChange, StateError};
 use raftmap::users::MapRights;
 use raftmap_raft::LogIndex;
 
+use crate::encoding::format::Format;
 use crate::error::{self, Error};
 use crate::shared::Shared;
-use crate::wire::Format;
 
 /// The weight of a read whose number of keys is unknown. It runs on a thread where it blocks no other clients.
 pub(crate) const MANY_KEYS: usize = usize::MAX;

@@ -8,13 +8,14 @@ use http::request::Parts;
 use raftmap::front::HeldMemory;
 use raftmap_etcd_proto::etcdserverpb as pb;
 
-use crate::auth::accounts::Change;
 use crate::auth::calls;
 use crate::call::Call;
 use crate::cluster::{changes, maintenance, members, snapshot};
+use crate::encoding::format::{Format, Message};
 use crate::error::Error;
 use crate::method::Method;
-use crate::wire::{Format, Message, Reply, Requests, Source};
+use crate::users::accounts::Change;
+use crate::wire::{Reply, Requests, Source};
 use crate::{auth, election, health, kv, lease, lock, watch};
 
 /// The body of a request, with the memory that it and its response hold.

@@ -13,10 +13,10 @@ use raftmap_etcd_proto::v3electionpb::{
 };
 
 use crate::call::{Call, MANY_KEYS};
+use crate::encoding::format::key_value;
 use crate::error::{Error, Status};
 use crate::lease;
 use crate::queue::{Queue, run_if, was_created};
-use crate::wire::key_value;
 
 const NOT_LEADER: &str = "election: not leader";
 const NO_LEADER_KEY: Error = Error::new(Status::Unknown, "\"leader\" field must be provided");

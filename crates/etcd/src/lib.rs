@@ -8,7 +8,7 @@
 //! | module | contents |
 //! |---|---|
 //! | `service`, `method`, `dispatch` | finds the method of an HTTP request, and runs it |
-//! | `wire`, `websocket` | gRPC and JSON: messages, streams, and responses of any length |
+//! | `encoding`, `wire`, `websocket` | gRPC and JSON: messages, streams, and responses of any length |
 //! | `authority` | repairs a header that some clients get wrong |
 //! | `call`, `shared` | one request, and the state that all of them share |
 //! | `error` | etcd's errors, and how raftmap's failures map to them |
@@ -17,7 +17,7 @@
 //! | `lease` | leases |
 //! | `queue`, `lock`, `election` | locks and elections, which wait in a queue of keys |
 //! | `cluster`, `url` | members, status, alarms and snapshots |
-//! | `auth`, `certificate` | tokens, users and roles |
+//! | `auth`, `users`, `certificate` | tokens, users and roles |
 //! | `health`, `metrics` | probes, and etcd's metrics |
 //! | `database` | etcd's files |
 //! | `program` | a server in place of the program `etcd` |
@@ -31,6 +31,7 @@ mod counts;
 mod database;
 mod dispatch;
 mod election;
+mod encoding;
 mod error;
 mod health;
 mod kv;
@@ -44,6 +45,7 @@ mod queue;
 mod service;
 mod shared;
 mod url;
+mod users;
 mod watch;
 mod websocket;
 mod wire;

@@ -2,8 +2,8 @@
 
 use raftmap::front::EtcdCall;
 
+use crate::encoding::format::Format;
 use crate::error::{Error, Status};
-use crate::wire::Format;
 
 /// The most characters of an unknown path that an error repeats.
 const SHOWN_CHARS_MAX: usize = 80;

@@ -10,13 +10,14 @@ use raftmap::front::{Duplex, EtcdCall, HttpCall, HttpService};
 
 use crate::authority::Repaired;
 use crate::call::Call;
-use crate::cluster::publish;
+use crate::cluster::{publish, sampled};
 use crate::dispatch::{self, Input};
+use crate::encoding::format::Format;
 use crate::error::{self, Error, Status};
 use crate::method::{Method, Route};
-use crate::metrics::{self, Measured};
+use crate::metrics::Measured;
 use crate::shared::Shared;
-use crate::wire::{self, Format, ReplyBody, Source};
+use crate::wire::{self, ReplyBody, Source};
 use crate::{auth, health, websocket};
 
 pub(crate) struct Service(Arc<Shared>);
@@ -25,7 +26,7 @@ impl Service {
     /// Also starts the tasks that every port needs.
     pub(crate) fn start(shared: Arc<Shared>) -> Self {
         shared.spawn(publish::run(Arc::clone(&shared)));
-        shared.spawn(metrics::sample(Arc::clone(&shared)));
+        shared.spawn(sampled::sample(Arc::clone(&shared)));
         Self(shared)
     }
 }

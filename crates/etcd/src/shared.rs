@@ -16,11 +16,11 @@ use raftmap_raft::LogIndex;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
-use crate::auth::ReplicatedUsers;
 use crate::counts::Counts;
 use crate::error::Error;
 use crate::metrics::CallMeters;
 use crate::url::Url;
+use crate::users::directory::ReplicatedUsers;
 
 /// As long as other calls wait for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(2);

@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftmap_raft::{LogIndex, NodeId, Term};
 use raftmap_state::TimeOffset;
 
-use crate::event::{Notice, Now};
+use crate::interface::event::{Notice, Now};
 
 /// An error of cluster time up to this many milliseconds is never corrected by a jump, even if the allowed skew is
 /// smaller.

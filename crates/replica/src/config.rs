@@ -1,7 +1,7 @@
 use raftmap_state::{ClusterIdentity, LEVEL, Member, SessionLimits};
 
-use crate::compaction::CompactionConfig;
-use crate::formation::JoinState;
+use crate::cluster::formation::JoinState;
+use crate::log::compaction::CompactionConfig;
 
 /// Replica settings.
 #[derive(Clone, Debug)]

@@ -9,12 +9,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftmap_raft::{LogIndex, NodeId};
 
-use crate::cluster::Cluster;
-use crate::digests::{DigestKind, Digests, StateDigest, Verdict};
-use crate::event::{Notice, Serves};
+use crate::cluster::facts::Cluster;
 use crate::failure::Reason;
-use crate::peer::PeerBatch;
-use crate::view::StateView;
+use crate::interface::event::{Notice, Serves};
+use crate::interface::peer::PeerBatch;
+use crate::state::digests::{DigestKind, Digests, StateDigest, Verdict};
+use crate::state::view::StateView;
 
 /// The health of a server's state, which determines how it may be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -380,7 +380,7 @@ mod tests {
     use raftmap_state::Member;
 
     use super::*;
-    use crate::peers::Peers;
+    use crate::cluster::peers::Peers;
 
     /// This server's digest is 1 at index 7.
     const AT: LogIndex = LogIndex(7);

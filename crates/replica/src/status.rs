@@ -2,11 +2,11 @@ use raftmap_raft::{LogIndex, Membership, NodeId};
 use raftmap_state::{DiskSpace, MemberAddress};
 
 use crate::clock::ClockStatus;
+use crate::cluster::formation::FormationWait;
+use crate::disks::fitness::GaveWay;
+use crate::disks::stalls::Stall;
 use crate::failure::Reason;
-use crate::fitness::GaveWay;
-use crate::formation::FormationWait;
 use crate::health::StateHealth;
-use crate::stalls::Stall;
 
 /// Why a server cannot serve requests.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

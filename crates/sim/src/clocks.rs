@@ -5,7 +5,7 @@ use raftmap_raft::{NodeId, Term};
 use raftmap_replica::live::{PeerBatch, PeerMessage};
 
 use crate::oracle::Checked;
-use crate::server::START_WALL_MS;
+use crate::time::START_WALL_MS;
 use crate::times::ahead_ms;
 use crate::world::World;
 

@@ -56,6 +56,7 @@ mod trace;
 mod transfer;
 mod twins;
 mod versioned;
+mod versioned_watches;
 mod watcher;
 mod watches;
 mod wipes;

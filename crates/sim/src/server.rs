@@ -22,7 +22,7 @@ use raftmap_state::{
 use crate::copy_model::Age;
 use crate::plan::{Environment, Plan, Versioned};
 use crate::served::Served;
-use crate::time::Time;
+use crate::time::{START_WALL_MS, Time};
 use crate::transfer::Transfer;
 
 /// A tick of Raft.
@@ -130,9 +130,6 @@ pub(crate) struct Running {
     /// The clients of pending requests.
     pub(crate) requests: BTreeMap<Ctx, u32>,
 }
-
-/// The correct wall clock time at the start of a run, in milliseconds since the Unix epoch.
-pub(crate) const START_WALL_MS: i64 = 1_700_000_000_000;
 
 /// A clock with a rate error and a wall clock error.
 #[derive(Clone, Copy, Debug)]

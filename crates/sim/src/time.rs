@@ -4,6 +4,9 @@ use std::fmt;
 use std::ops::{Add, AddAssign, Sub};
 use std::time::Duration;
 
+/// The correct wall clock time at the start of a run, in milliseconds since the Unix epoch.
+pub(crate) const START_WALL_MS: i64 = 1_700_000_000_000;
+
 /// A time in microseconds since the start of a run, or a duration.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(pub u64);

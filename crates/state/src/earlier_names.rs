@@ -2,14 +2,15 @@
 
 use raftmap_raft::LogIndex;
 
-use crate::code::Code;
-use crate::command::MemberAddress;
 use crate::engine::Engine;
 use crate::error::StateError;
-use crate::level::LEVEL_OF_RANDOM_SESSIONS;
-use crate::reader::Reader;
-use crate::request::WatchFrom;
-use crate::watch::{Moment, Watcher};
+use crate::model::code::Code;
+use crate::model::command::MemberAddress;
+use crate::model::level::LEVEL_OF_RANDOM_SESSIONS;
+use crate::model::request::WatchFrom;
+use crate::read::reader::Reader;
+use crate::read::watcher::Watcher;
+use crate::watch::Moment;
 
 /// The earlier name of [`Code`].
 #[deprecated(note = "use Code")]

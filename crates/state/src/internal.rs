@@ -5,8 +5,8 @@
 
 use bytes::Bytes;
 
-use crate::invalid_request::InvalidRequest;
-use crate::request::{Operation, WriteRequest};
+use crate::model::invalid_request::InvalidRequest;
+use crate::model::request::{Operation, WriteRequest};
 
 /// How the keys of timers and receipts begin, and the first key after them.
 pub const TIMER_PREFIX: &[u8] = b"\0raftmap timer\0";

@@ -21,129 +21,120 @@
 //!
 //! Log time advances evenly and can differ from real time. Clients see and send cluster time, which a [`TimeOffset`]
 //! keeps at real time.
+//!
+//! | module (each uses only those below it) | contents |
+//! |---|---|
+//! | `snapshot` | the state as a stream of bytes |
+//! | `machine` | applies entries: sessions, puts, deletes and transactions |
+//! | `read` | reads from other threads |
+//! | `large`, `versioned`, `watch` | writes of any size, the map of etcd's clients, and the latest changes |
+//! | `rows` | lookups, scans, and the changes of a batch |
+//! | `engine`, `error` | storage on disk and in memory, and its failures |
+//! | `validate`, `limits`, `internal` | what a request may contain |
+//! | `format` | the encodings of commands, results and rows |
+//! | `model` | requests, commands and results as plain values |
 
-mod address;
-mod answer;
-mod applied_state;
-mod batch_cost;
-mod code;
-mod command;
-mod digest;
 mod earlier_names;
-mod element_view;
 mod engine;
 mod error;
-mod expiry;
-mod expiry_time;
 mod format;
-mod gaps;
 #[doc(hidden)]
 pub mod internal;
-mod invalid_request;
-mod kept;
-mod key_range;
 mod large;
-mod level;
 pub mod limits;
-mod lookup;
 mod machine;
-mod map;
-mod map_name;
-mod maps;
-mod overlay;
-mod reader;
-mod record;
-mod records;
+mod model;
+mod read;
 mod released;
-mod request;
-mod scan;
-mod sessions;
+mod rows;
 mod snapshot;
-mod space;
-mod time_offset;
-mod trace;
 pub mod validate;
 #[doc(hidden)]
 pub mod versioned;
 mod watch;
-mod whole_hash;
 
-#[doc(hidden)]
-pub use address::Address;
-pub use answer::{
-    Answer, DeleteAnswer, DropMapAnswer, GetAnswer, OperationResult, Outcome, PutAnswer, Refusal, ScanAnswer,
-    SessionOpened, TxnAnswer,
-};
-#[doc(hidden)]
-pub use applied_state::AppliedState;
-pub use code::Code;
-#[doc(hidden)]
-pub use command::{Blocks, Commit, NewSession, Part, Predecessor, SessionLimits, StageId, Write, WriteId};
-pub use command::{Member, MemberAddress};
-pub use digest::{ContentDigest, Digest};
 #[expect(deprecated, reason = "programs use these names")]
 pub use earlier_names::{FailureCode, Introduction, LEVEL_OF_DRAWN_SESSIONS};
+pub use engine::DiskOptions;
 #[doc(hidden)]
-pub use element_view::{ElementView, Elements, ElementsId, KeyHead, UnreadValue};
+pub use engine::space::DiskSpace;
 #[doc(hidden)]
 pub use engine::{
     Damage, DamagedValue, DiskEngine, DiskIngest, DiskSnapshot, Engine, FileCheck, FreshDiskEngine, Ingest,
     Loss, MemoryEngine, MemoryIngest, MemorySnapshot, ReadMemory, Repair, Row, RowChange, RowCopy, Snapshot,
     Usage, awaiting_repairs, shadow, without_waiting,
 };
-pub use engine::{DiskOptions, EngineError};
+pub use error::EngineError;
 pub use error::StateError;
-pub use expiry_time::ExpiryTime;
-pub use format::{DecodeError, ELEMENT_NAME_BYTES_MAX, ElementChanges};
+pub use format::{DecodeError, ELEMENT_NAME_BYTES_MAX};
 #[doc(hidden)]
 pub use format::{RequestBytes, decode_result, encode_result};
-pub use key_range::KeyRange;
 #[doc(hidden)]
 pub use large::{PackedTxn, Staging};
-pub use level::{
+#[doc(hidden)]
+pub use machine::{MILESTONE_ENTRIES, Persistence, StateMachine};
+#[doc(hidden)]
+pub use model::address::Address;
+pub use model::answer::{
+    Answer, DeleteAnswer, DropMapAnswer, GetAnswer, OperationResult, Outcome, PutAnswer, Refusal, ScanAnswer,
+    SessionOpened, TxnAnswer,
+};
+pub use model::code::Code;
+#[doc(hidden)]
+pub use model::command::{
+    Blocks, Commit, NewSession, Part, Predecessor, SessionLimits, StageId, Write, WriteId,
+};
+pub use model::command::{Member, MemberAddress};
+pub use model::expiry_time::ExpiryTime;
+pub use model::key_range::KeyRange;
+pub use model::level::{
     LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_QUEUES, LEVEL_OF_RANDOM_SESSIONS,
     LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES,
     LEVEL_OF_VERSIONS, LEVEL_OF_WAITS,
 };
 #[doc(hidden)]
-pub use level::{
+pub use model::level::{
     LEVEL_OF_HEADS, LEVEL_OF_IDENTITY, LEVEL_OF_LARGE_WRITES, LEVEL_OF_OUTAGES, LEVEL_OF_PEER_VARIANTS,
     LEVEL_OF_PREDECESSORS, LEVEL_OF_ROW_COPIES, LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES,
 };
-#[doc(hidden)]
-pub use machine::{MILESTONE_ENTRIES, Persistence, StateMachine};
-pub use map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};
-#[doc(hidden)]
-pub use reader::{MapView, ReadError, Reader};
-pub use record::Record;
-#[doc(hidden)]
-pub use records::{ClusterIdentity, Records, RecordsChange};
-#[doc(hidden)]
-pub use released::{Body, Command, DecodedCommand};
-pub use request::{
+pub use model::map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};
+pub use model::record::Record;
+pub use model::request::ElementChanges;
+pub use model::request::{
     AddEntry, Condition, Delete, ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, Operation,
     PublishEntry, Put, PutEntry, RenameEntry, Scan, SessionId, SessionTag, Txn, Watch, WatchFrom,
     WriteRequest,
 };
-pub use scan::ScanCursor;
+#[doc(hidden)]
+pub use model::time_offset::TimeOffset;
+pub use model::trace::TraceContext;
+#[doc(hidden)]
+pub use read::element_view::{ElementView, Elements, ElementsId, KeyHead, UnreadValue};
+#[doc(hidden)]
+pub use read::reader::{MapView, ReadError, Reader};
+#[doc(hidden)]
+pub use read::watcher::Watcher;
+#[doc(hidden)]
+pub use released::{Body, Command, DecodedCommand};
+#[doc(hidden)]
+pub use rows::applied_state::AppliedState;
+pub use rows::digest::{ContentDigest, Digest};
+#[doc(hidden)]
+pub use rows::records::{ClusterIdentity, Records, RecordsChange};
+pub use rows::scan::ScanCursor;
+pub use rows::whole_hash::WHOLE_HASH_BYTES_MAX;
 #[doc(hidden)]
 pub use snapshot::{
     CHUNK_BYTES_MAX, CHUNK_HEAD_BYTES, Discarded, OfNewCluster, SnapshotChunks, SnapshotError,
     SnapshotHeader, SnapshotInstall, SnapshotReader, chunk_bytes,
 };
 #[doc(hidden)]
-pub use space::DiskSpace;
-#[doc(hidden)]
-pub use time_offset::TimeOffset;
-pub use trace::TraceContext;
-#[doc(hidden)]
-pub use watch::{Awaited, ChangedKeys, Fed, Feed, Watcher};
+pub use watch::{Awaited, ChangedKeys, Fed, Feed};
 pub use watch::{ChangeCause, MapChange, Moment, WatchPage};
-pub use whole_hash::WHOLE_HASH_BYTES_MAX;
 
 /// The commands that servers use. No release has offered these types, so they can grow.
 #[doc(hidden)]
 pub mod live {
-    pub use crate::command::{Body, Command};
     pub use crate::format::DecodedCommand;
+    pub use crate::model::command::{Body, Command};
 }

@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 
-use crate::answer::{Answer, OperationResult};
-use crate::command::{Blocks, Body};
-use crate::record::Record;
-use crate::request::{Condition, Expected, Get, Operation, PutEntry, WriteRequest};
+use crate::model::answer::{Answer, OperationResult};
+use crate::model::command::{Blocks, Body};
+use crate::model::record::Record;
+use crate::model::request::{Condition, Expected, Get, Operation, PutEntry, WriteRequest};
 
 /// The maximum number of expired keys that an entry removes. If the entry changed more rows than this, that number is
 /// the limit. The removal only frees space, since expired keys are already absent.

@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 
-use crate::command::{self as live, Member, MemberAddress, NewSession, SessionLimits, Write};
 use crate::format::{DecodeError, RequestBytes};
-use crate::time_offset::TimeOffset;
-use crate::trace::TraceContext;
+use crate::model::command::{self as live, Member, MemberAddress, NewSession, SessionLimits, Write};
+use crate::model::time_offset::TimeOffset;
+use crate::model::trace::TraceContext;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Command {

@@ -8,14 +8,13 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 
-use crate::command::{Body, Command, MemberAddress, NewSession};
-use crate::request::{
+use crate::model::command::{Body, Command, MemberAddress, NewSession};
+use crate::model::request::{
     Condition, Delete, ElementsEntry, Get, Operation, PublishEntry, Put, PutEntry, RenameEntry, Scan,
     SessionTag, Txn, Watch, WatchFrom, WriteRequest,
 };
-use crate::watch::Watcher;
 
-pub use crate::invalid_request::{ADDRESS_BYTES_MAX, InvalidRequest};
+pub use crate::model::invalid_request::{ADDRESS_BYTES_MAX, InvalidRequest};
 
 /// Limits for requests, from the server's flags.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -199,7 +198,7 @@ impl RequestLimits {
         let mut total = Total::new(self);
         for (position, condition) in txn.conditions.iter().enumerate() {
             total.key("conditions.key", position, &condition.key)?;
-            if let crate::request::Expected::Value(value) = &condition.expected {
+            if let crate::model::request::Expected::Value(value) = &condition.expected {
                 total.value("conditions.value", value)?;
             }
         }
@@ -230,11 +229,7 @@ impl RequestLimits {
         self.check_bound("end", &scan.end)
     }
 
-    /// Checks a watch and creates its watcher. Empty ranges are valid.
-    ///
-    /// # Errors
-    /// The first violation.
-    pub fn check_watch(&self, watch: Watch) -> Result<Watcher, InvalidRequest> {
+    pub(crate) fn check_watch_sizes(&self, watch: &Watch) -> Result<(), InvalidRequest> {
         let (actual, limit) = (watch.ranges.len() as u64, RANGES_MAX as u64);
         if actual > limit {
             return Err(InvalidRequest::TooLarge { field: "ranges", actual, limit, unit: "ranges" });
@@ -246,10 +241,7 @@ impl RequestLimits {
         if let WatchFrom::Place(position) = &watch.from {
             self.size("from", position.len(), 2 * self.key_bytes_max + POSITION_BYTES)?;
         }
-        Watcher::new(watch).ok_or(InvalidRequest::Number {
-            field: "from",
-            reason: "must be `next` of an earlier response, as it came",
-        })
+        Ok(())
     }
 
     /// Checks a start or end of a range. The limit is one byte longer than that of keys, since a range can start right

@@ -40,9 +40,9 @@ use self::report::Report;
 use self::stores::RedisWrite;
 use self::target::{Store, Targets};
 use self::watchers::{Beside, BesideReport, WatchReport};
-use super::connect::{ConnectArgs, available_cores, block_on_half_of_the_cores};
 use super::exit::{self, Failure};
-use super::output;
+use crate::client::connect::{ConnectArgs, available_cores, block_on_half_of_the_cores};
+use crate::io::output;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -6,9 +6,9 @@ use clap::ValueEnum;
 use raftmap::Node;
 use raftmap_client::Client;
 
-use super::super::connect::ConnectArgs;
 use super::super::exit::Failure;
 use super::embedded;
+use crate::client::connect::ConnectArgs;
 
 /// The supported stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -14,13 +14,13 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
 use super::super::exit::Failure;
-use super::super::live::format::grouped;
-use super::super::live::history::{History, Kind};
-use super::super::live::screen::{Latency, Overlay, Screen, WriteCounts};
-use super::super::live::terminal::{Input, Terminal};
-use super::super::output;
 use super::load::{Load, TIMEOUT};
 use super::ports::Ports;
+use crate::io::output;
+use crate::monitor::live::format::grouped;
+use crate::monitor::live::history::{History, Kind};
+use crate::monitor::live::screen::{Latency, Overlay, Screen, WriteCounts};
+use crate::monitor::live::terminal::{Input, Terminal};
 
 /// How often the screen is redrawn.
 const FRAME_INTERVAL: Duration = Duration::from_millis(100);

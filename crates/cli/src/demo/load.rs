@@ -12,8 +12,8 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval_at};
 use tokio_util::sync::CancellationToken;
 
-use super::super::live::history::push_bounded;
 use super::input::Line;
+use crate::monitor::live::history::push_bounded;
 
 /// The maximum number of keys in one read.
 const READ_KEYS: usize = 64;

@@ -26,10 +26,10 @@ pub(crate) use self::live::KEYS;
 use self::load::TIMEOUT;
 use self::ports::Ports;
 use self::tally::Tally;
-use super::connect::block_on_all_cores;
 use super::exit::{self, Failure};
-use super::live::terminal::Terminal;
-use super::output;
+use crate::client::connect::block_on_all_cores;
+use crate::io::output;
+use crate::monitor::live::terminal::Terminal;
 
 const EXAMPLES: &str = "\
 Examples:

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::output::counted;
+use crate::io::output::counted;
 
 /// The keys that the map cannot store, by reason: their number and one example.
 #[derive(Default)]

@@ -11,7 +11,7 @@ use raftmap_state::ElementChanges;
 use raftmap_state::internal::{is_import_key, needs_elements};
 use serde::{Deserialize, Serialize};
 
-use crate::text::{self, LINE_BYTES_MAX};
+use crate::io::text::{self, LINE_BYTES_MAX};
 
 /// The format of the lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

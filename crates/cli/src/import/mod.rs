@@ -8,26 +8,16 @@
 //! also allows a run to continue where an earlier one stopped: `progress` records up to which line all writes are
 //! acknowledged.
 
-pub(crate) mod batches;
-pub(crate) mod collection;
-mod detect;
 mod etcd;
-pub(crate) mod features;
 mod foreign;
-mod hashed;
-pub(crate) mod in_flight;
+mod input;
 mod input_format;
-mod last_lines;
 mod left_out;
 pub(super) mod lines;
 mod numbered_lines;
 pub(crate) mod progress;
-mod redis_copy;
-mod redis_values;
-mod running_redis;
-mod sizes;
-mod source;
-mod tabs;
+mod redis;
+pub(crate) mod send;
 
 use std::fs::File;
 use std::io::{self, Seek};
@@ -41,22 +31,22 @@ use raftmap_state::internal::is_timer;
 use raftmap_state::{LEVEL_FIRST, MapName};
 use serde_json::json;
 
-use self::batches::{Batches, bytes_of, has_large_part, write_batch};
-use self::features::{Features, Limits};
-use self::hashed::Hashed;
-use self::in_flight::InFlight;
+use self::input::hashed::Hashed;
+use self::input::last_lines::LastLines;
+use self::input::source::Source;
 use self::input_format::InputFormat;
-use self::last_lines::LastLines;
 use self::left_out::LeftOut;
 use self::lines::{Format, Line, LineError, Lines};
 use self::progress::{ImportIdentity, Progress, ProgressError, progress_bar};
-use self::redis_copy::{Databases, RedisCopy};
-use self::sizes::Largest;
-use self::source::Source;
-use super::cluster_time::ClusterTime;
-use super::connect::{ConnectArgs, block_on_all_cores};
+use self::redis::redis_copy::{Databases, RedisCopy};
+use self::send::batches::{Batches, bytes_of, has_large_part, write_batch};
+use self::send::in_flight::InFlight;
+use self::send::sizes::Largest;
 use super::exit::{self, Failure};
-use super::output::{self, counted};
+use crate::client::cluster_time::ClusterTime;
+use crate::client::connect::{ConnectArgs, block_on_all_cores};
+use crate::client::features::{Features, Limits};
+use crate::io::output::{self, counted};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -242,9 +232,9 @@ impl Import {
             timers.extend(line.iter().filter(|line| is_timer(&line.key)).cloned());
             line.iter().for_each(|line| largest.add(line));
             has_large_parts |= line.as_ref().is_ok_and(has_large_part);
-            let level = line
-                .as_ref()
-                .map(|line| (features::level_of(&line.value, !line.elements.is_empty()), line.number));
+            let level = line.as_ref().map(|line| {
+                (crate::client::features::level_of(&line.value, !line.elements.is_empty()), line.number)
+            });
             needed = level.ok().filter(|(level, _)| *level > needed.0).unwrap_or(needed);
         });
         let last_lines = LastLines::read(lines.filter(is_of_user), fastrand::u64(..))
@@ -256,7 +246,7 @@ impl Import {
             let client = self.connect.bulk_client().await?.pinned();
             let client = map.as_ref().map_or(client.clone(), |map| client.map(map));
             let members = client.cluster_members().await.map_err(Failure::of_read)?;
-            features::check(&client, !self.connect.map()?.is_empty(), needed).await?;
+            crate::client::features::check(&client, !self.connect.map()?.is_empty(), needed).await?;
             // Asking can take seconds during an upgrade.
             let features =
                 if has_large_parts { Features::of(&client).await? } else { Features { level: LEVEL_FIRST } };

@@ -7,21 +7,21 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use raftmap_client::Client;
 use tokio::runtime::Runtime;
 
-use crate::add::Add;
 use crate::arguments::{check_name, error_text, options_last, with_negative_numbers};
-use crate::cas::Cas;
-use crate::connect::ConnectArgs;
-use crate::count::Count;
-use crate::del::Del;
+use crate::client::connect::ConnectArgs;
+use crate::client::request::{Connection, Request};
 use crate::exit::Failure;
-use crate::extend::Extend;
-use crate::get::Get;
-use crate::member::List;
-use crate::put::Put;
-use crate::request::{Connection, Request};
-use crate::scan::Scan;
-use crate::status::Status;
-use crate::watch::Watch;
+use crate::keys::add::Add;
+use crate::keys::cas::Cas;
+use crate::keys::count::Count;
+use crate::keys::del::Del;
+use crate::keys::extend::Extend;
+use crate::keys::get::Get;
+use crate::keys::put::Put;
+use crate::keys::scan::Scan;
+use crate::keys::watch::Watch;
+use crate::monitor::status::Status;
+use crate::setup::member::List;
 
 /// Commands of this shell; see `help COMMAND` for one of them
 #[derive(Parser)]

@@ -17,8 +17,8 @@ use std::io::{IsTerminal, stdin, stdout};
 use clap::Args;
 
 use self::commands::Commands;
-use super::connect::ConnectArgs;
 use super::exit::{self, Failure};
+use crate::client::connect::ConnectArgs;
 
 const EXAMPLES: &str = "\
 Examples:

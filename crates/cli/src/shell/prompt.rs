@@ -22,8 +22,9 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::commands::{Commands, Next};
 use super::complete::Completion;
+use crate::client::connect::ConnectArgs;
 use crate::exit::Failure;
-use crate::{connect::ConnectArgs, output};
+use crate::io::output;
 
 /// The maximum number of lines in the history.
 const HISTORY_LINES_MAX: usize = 1000;

@@ -7,7 +7,7 @@ use raftmap::text::{Utf16, strip_bom};
 
 use super::commands::{Commands, Next};
 use crate::exit::Failure;
-use crate::text::{LINE_BYTES_MAX, read_line};
+use crate::io::text::{LINE_BYTES_MAX, read_line};
 
 /// Runs all lines of standard input. Stops at the first failure, unless `keep_going` is set.
 pub(super) fn run(commands: &Commands, keep_going: bool) -> Result<(), Failure> {

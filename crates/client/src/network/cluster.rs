@@ -16,8 +16,8 @@ use super::endpoint::Endpoint;
 use super::home::Home;
 use super::link::Link;
 use super::runtime::TaskRuntime;
-use super::security::Secured;
 use crate::retry::{Failed, Next};
+use crate::security::Secured;
 
 /// How many scans a client can have open at once over the network. The unread data of each can fill one stream's
 /// flow-control window, and all of them together must leave room in the connection's window.

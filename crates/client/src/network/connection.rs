@@ -18,9 +18,9 @@ use super::dial::{Channel, DialError, dial};
 use super::endpoint::Endpoint;
 use super::home::Home;
 use super::runtime::TaskRuntime;
-use super::security::Secured;
 use super::status::failed_call;
 use crate::retry::{Failed, Next};
+use crate::security::Secured;
 
 /// How long connecting usually takes at most. Servers that take longer are used after the others.
 pub(super) const SLOW_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);

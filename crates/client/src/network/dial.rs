@@ -21,10 +21,10 @@ use tokio_rustls::TlsConnector;
 use super::cluster_mark::CLUSTER_HEADER;
 use super::endpoint::Endpoint;
 use super::login::with_login;
-use super::security::Secured;
 use super::tcp::connect_to_any;
 use crate::error::with_causes;
 use crate::lookup::look_up;
+use crate::security::Secured;
 
 /// For the DNS lookup, TCP, TLS and HTTP/2 together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

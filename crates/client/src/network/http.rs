@@ -12,8 +12,8 @@ use hyper::{Method, Request, Response};
 
 use super::dial::{MESSAGE_BYTES_MAX, Transport, transport};
 use super::endpoint::Endpoint;
-use super::security::Security;
 use crate::error::{SetupError, with_causes};
+use crate::security::Security;
 
 /// The maximum size of a response. In JSON, values are in base64.
 const RESPONSE_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 3 * 4;

@@ -32,12 +32,12 @@ use super::endpoint::Endpoint;
 use super::home::Home;
 use super::pending::PendingCalls;
 use super::runtime::TaskRuntime;
-use super::security::Secured;
 use super::size::request_bytes;
 use super::status::{failed_call, failed_stream};
 use crate::error::with_causes;
 use crate::message_stream::MessageStream;
 use crate::retry::Failed;
+use crate::security::Secured;
 use crate::timeouts::server_timeout;
 
 /// How long other servers are preferred to one that failed.

@@ -1,6 +1,6 @@
 //! The token that the program `raftmap` has got for the password of an etcd user.
 //!
-//! It is not part of [`super::Security`], because it is replaced while connections are open, and also works without TLS.
+//! It is not part of [`crate::security::Security`], because it is replaced while connections are open, and also works without TLS.
 
 use std::sync::{PoisonError, RwLock};
 

@@ -13,7 +13,7 @@
 //! | `http` | HTTP requests that a program builds itself |
 //! | `login` | the token that the program `raftmap` has got for a password |
 //! | `status` | what to do after a call that ended with an error status |
-//! | `security`, `endpoint` | the client's settings: certificates and tokens, addresses |
+//! | `endpoint` | the address of a server |
 
 mod affinity;
 mod cluster;
@@ -27,7 +27,6 @@ mod link;
 mod login;
 mod pending;
 mod runtime;
-mod security;
 mod size;
 mod status;
 mod tcp;
@@ -40,6 +39,5 @@ pub(crate) use home::Home;
 pub use http::HttpConnection;
 pub(crate) use link::Link;
 pub use login::set_login;
-pub use security::{Identity, Security, Tls};
 pub(crate) use size::request_bytes;
 pub use tcp::connect_to_any;

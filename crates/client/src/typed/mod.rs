@@ -20,7 +20,6 @@ mod iter;
 mod key;
 mod range;
 mod transact;
-mod turns;
 mod watch;
 
 use std::fmt;
@@ -43,7 +42,6 @@ pub use self::error::{MapError, WrongType};
 pub use self::iter::Iter;
 pub use self::key::{AsKey, Key};
 pub use self::range::KeyRange;
-pub(crate) use self::turns::Turns;
 pub use self::watch::{Event, Mirror};
 
 impl Client {

@@ -14,11 +14,11 @@ use raftmap_etcd_proto::etcdserverpb::{
     AuthUserChangePasswordRequest, AuthUserGetRequest, AuthUserGetResponse, AuthUserListResponse,
 };
 
-use super::accounts::{Accounts, Change, ROOT, TOKEN_KEY};
-use super::directory::ReplicatedUsers;
-use super::tokens::Tokens;
 use crate::call::Call;
 use crate::error::{self, Error, Status};
+use crate::users::accounts::{Accounts, Change, ROOT, TOKEN_KEY};
+use crate::users::directory::ReplicatedUsers;
+use crate::users::tokens::Tokens;
 
 /// bcrypt ignores the rest of a longer password.
 const PASSWORD_BYTES_MAX: usize = 72;

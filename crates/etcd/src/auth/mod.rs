@@ -3,20 +3,16 @@
 //! With a file, the password of a user is one of its tokens, and so is the token that it gets for it. Clusters with
 //! etcd's kind of trust have replicated users instead, which etcd's calls manage.
 
-pub(crate) mod accounts;
 pub(crate) mod calls;
-mod directory;
-mod tokens;
 
 use http::HeaderMap;
 use raftmap::api::{Code, Failure};
 use raftmap::users::Token;
 use raftmap_etcd_proto::etcdserverpb::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
 
-use self::accounts::Accounts;
-pub(crate) use self::directory::{LoginSettings, ReplicatedUsers};
 use crate::call::Call;
 use crate::error::{self, Error};
+use crate::users::accounts::Accounts;
 
 /// The headers that can have a token. The gateway passes those with a prefix on without it.
 const TOKEN_HEADERS: [&str; 4] =

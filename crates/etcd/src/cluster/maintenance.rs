@@ -13,9 +13,9 @@ use raftmap_replica::ReplicaStatus;
 use super::members::{ALARMS, field, is_learner};
 use super::publish::{ALARM_TYPES, own_alarms};
 use crate::call::Call;
+use crate::encoding::format::known;
 use crate::error::{self, Error, Status};
 use crate::shared::ETCD_VERSION;
-use crate::wire::known;
 
 /// The size to which the state can grow. So alerts on etcd's quota warn of a full disk.
 pub(crate) fn quota_bytes(state_bytes: u64, status: &ReplicaStatus) -> u64 {

@@ -18,12 +18,12 @@ use raftmap_etcd_proto::etcdserverpb::SnapshotResponse;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
-use crate::auth::accounts::Accounts;
 use crate::call::Call;
 use crate::database::{Entries, Snapshot, Users};
+use crate::encoding::format::key_value;
 use crate::error::{self, Error, Status};
 use crate::shared::ETCD_VERSION;
-use crate::wire::key_value;
+use crate::users::accounts::Accounts;
 
 const PIECE_BYTES: usize = 256 << 10;
 /// The size of a SHA-256. Clients expect it in a message of its own.

@@ -5,8 +5,8 @@ use raftmap::state::validate::RequestLimits;
 use raftmap::state::versioned::Request;
 
 use super::{Operation, duplicates};
+use crate::encoding::format::Format;
 use crate::error::Error;
-use crate::wire::Format;
 
 /// The request for the state machine, if the port accepts `bytes`. The first byte selects the format and the method.
 #[doc(hidden)]

@@ -15,8 +15,9 @@ use raftmap_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamR
 
 use super::operation::Range;
 use crate::call::{Call, MANY_KEYS};
+use crate::encoding::format::key_value;
 use crate::error::Error;
-use crate::wire::{Reply, key_value};
+use crate::wire::Reply;
 
 /// A message ends after this many bytes.
 const MESSAGE_BYTES: usize = 256 << 10;

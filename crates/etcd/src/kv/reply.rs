@@ -8,8 +8,10 @@ use raftmap_etcd_proto::etcdserverpb::ResponseHeader;
 
 use super::operation::{Operation, Range, Txn};
 use crate::counts::Counts;
+use crate::encoding::format::{Field, Format};
+use crate::encoding::rows::RowsWriter;
 use crate::error::Error;
-use crate::wire::{Document, Field, Format, RowsWriter};
+use crate::wire::Document;
 
 // The fields of the responses in `rpc.proto`.
 const HEADER: Field = Field(1, "header");

@@ -13,8 +13,8 @@ use raftmap_etcd_proto::etcdserverpb::{
 };
 
 use super::operation::{Operation, Range, Txn};
+use crate::encoding::format::known;
 use crate::error::{self, Error};
-use crate::wire::known;
 
 /// The keys of a request.
 pub(crate) fn keys_of(key: Bytes, range_end: Bytes) -> Result<Keys, Error> {

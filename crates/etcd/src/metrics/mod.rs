@@ -2,7 +2,6 @@
 
 mod aliases;
 mod calls;
-mod sampled;
 
 use std::sync::OnceLock;
 
@@ -12,7 +11,6 @@ use tokio::sync::Mutex;
 
 use self::aliases::WithAliases;
 pub(crate) use self::calls::{CallMeters, Measured};
-pub(crate) use self::sampled::sample;
 
 /// The recorder is the whole process's, and so is this.
 static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();

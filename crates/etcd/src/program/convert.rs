@@ -22,12 +22,12 @@ use raftmap_raft::{Entry, GroupId, Payload, Term};
 
 use super::found;
 use super::settings::REQUEST_BYTES_MAX;
-use crate::auth::accounts::{Account, head_record, role_record};
 use crate::database::Users;
 use crate::database::bolt_reader::{Bolt, damaged};
 use crate::database::contents::{Contents, each_change};
 use crate::database::wal::Wal;
 use crate::url::Url;
+use crate::users::accounts::{Account, head_record, role_record};
 
 /// The way that always works.
 pub(super) const BY_SNAPSHOT: &str = "start etcd again, stop its clients, run `etcdctl snapshot save`, stop all members, and give \

@@ -14,9 +14,9 @@ use super::directory::Directory;
 use super::listen::{self, Bound};
 use super::settings::{Retention, Settings};
 use super::{found, join, starting, tasks};
-use crate::auth::ReplicatedUsers;
 use crate::service::{Monitoring, Service};
 use crate::shared::{ETCD_VERSION, Kind, Shared};
+use crate::users::directory::ReplicatedUsers;
 
 /// The most connections to each URL for metrics.
 const MONITORING_CONNECTIONS_MAX: usize = 64;

@@ -10,9 +10,9 @@ use super::given::Given;
 use super::listen::{self, Listen};
 use super::tls::TlsSettings;
 use super::{flags, values};
-use crate::auth::LoginSettings;
 use crate::shared::{Own, STREAMS_MAX};
 use crate::url::Url;
+use crate::users::directory::LoginSettings;
 
 /// Requests that exceed a log entry are staged in parts.
 pub(super) const REQUEST_BYTES_MAX: u32 = 32 << 20;

@@ -13,7 +13,8 @@ use raftmap::state::validate::RequestLimits;
 use tokio_util::sync::CancellationToken;
 
 use super::listen::Bound;
-use crate::wire::{Format, ReplyBody};
+use crate::encoding::format::Format;
+use crate::wire::ReplyBody;
 use crate::{error, health};
 
 /// A usual start takes less. Its clients wait in the queue of their socket, and see no error.

@@ -5,7 +5,7 @@ use raftmap::state::versioned::{Event, KeyValue, Page};
 use raftmap_etcd_proto::etcdserverpb::WatchResponse;
 use raftmap_etcd_proto::mvccpb::{self, event::EventType};
 
-use crate::wire::key_value;
+use crate::encoding::format::key_value;
 
 /// The size of a fragment, unless it has only one event. Clients accept 4 MiB by default.
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;

@@ -21,8 +21,9 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use self::start::{Refusal, Start, Started, Watch};
 use crate::call::Call;
+use crate::encoding::format::Format;
 use crate::error::Error;
-use crate::wire::{Format, MessageMemory, Requests};
+use crate::wire::{MessageMemory, Requests};
 
 /// The ID in a response that is for no watch, or for all of them.
 const NO_WATCH: i64 = -1;

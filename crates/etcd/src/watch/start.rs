@@ -14,9 +14,9 @@ use raftmap_etcd_proto::etcdserverpb::watch_create_request::FilterType;
 use tokio::time::timeout;
 
 use crate::call::Call;
+use crate::encoding::format::known;
 use crate::error::Error;
 use crate::kv::keys_of;
-use crate::wire::known;
 
 /// How long a watch waits for room if it is the first of its stream, and if there are others. Then the stream ends:
 /// only that makes etcd's clients try another server, where they resume all its watches.

@@ -13,7 +13,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use raftmap::front::HeldMemory;
 use serde_json::json;
 
-use super::format::{Format, Message};
+use crate::encoding::format::{Format, Message};
 use crate::error::Error;
 use crate::metrics::Measured;
 

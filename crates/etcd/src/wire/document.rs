@@ -19,9 +19,9 @@ use raftmap::state::versioned::Selection;
 use tokio::sync::mpsc;
 
 use super::body::Reply;
-use super::format::{Field, Format, Message, PREFIX_BYTES, put_prefix};
-use super::rows::{FirstPass, LongRows, PIECE_BYTES, put_message, put_tag};
 use crate::call::Call;
+use crate::encoding::format::{Field, Format, Message, PREFIX_BYTES, put_prefix};
+use crate::encoding::rows::{FirstPass, LongRows, PIECE_BYTES, put_message, put_tag};
 use crate::error::{self, Error};
 
 /// Enough for a header and a small key.

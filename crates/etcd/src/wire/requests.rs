@@ -16,9 +16,9 @@ use serde::de::IgnoredAny;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::format::{Format, Message, PREFIX_BYTES};
 use super::source::{Source, gunzip};
 use crate::call::Call;
+use crate::encoding::format::{Format, Message, PREFIX_BYTES};
 use crate::error::Error;
 
 /// The largest message. It has at most two keys, which take a third more in JSON.

@@ -11,8 +11,8 @@ use raftmap::api::{Code, Failure};
 use raftmap::front::HeldMemory;
 use tokio::sync::mpsc;
 
-use super::format::{Format, PREFIX_BYTES};
 use crate::call::Call;
+use crate::encoding::format::{Format, PREFIX_BYTES};
 use crate::error::{self, Error};
 
 /// Memory is reserved for this much of a message before it is decompressed.

@@ -12,8 +12,8 @@ use serde_json::json;
 use tokio::sync::mpsc::{self, Permit, Sender};
 
 use super::body::{PIECE_BYTES_MAX, Reply};
-use super::format::{Format, Message};
 use crate::call::Call;
+use crate::encoding::format::{Format, Message};
 use crate::error::{self, Error};
 
 /// Messages up to this size are not counted. So lease renewals and small events never wait for other clients.

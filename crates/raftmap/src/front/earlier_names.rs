@@ -1,6 +1,6 @@
 //! Deprecated aliases for names of earlier releases.
 
-use super::config::ClientPortConfig;
+use super::port::config::ClientPortConfig;
 use super::{AcceptedConnection, ClientPort, ConnectionAcceptor};
 use crate::api::Failure;
 

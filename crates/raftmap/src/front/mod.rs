@@ -1,92 +1,21 @@
 //! The client port of a node: the map, cluster administration and the console.
 //!
 //! It serves `map.proto` and `cluster.proto` over gRPC and Connect, on HTTP/2 and HTTP/1.1, behind TLS 1.3 with client
-//! certificates. It also serves the standard gRPC services for health and reflection. A request passes through these
-//! modules:
+//! certificates. It also serves the standard gRPC services for health and reflection.
 //!
 //! | module | task |
 //! |---|---|
-//! | `accept`, `connection_limit`, `handshakes` | admit the connections of all ports for clients: limits in total and per address, and the TLS handshake |
-//! | `http_server` | serves the admitted connections of an HTTP port, and tells the others the limit |
-//! | `connection` | serves HTTP on one connection, and closes it when it is idle or the server stops |
-//! | `cork`, `floods` | combine the writes of a connection, and guard against floods of frames |
-//! | `sending`, `stall` | notice that a response waits for its client, and end it if others need its memory |
-//! | `other_protocols`, `http_service` | offer the same admission, rights and limits to other protocols: over TCP, and over HTTP |
-//! | `shared_port`, `takeover` | serve such a protocol beside raftmap's own, and hand connections over to it |
-//! | `directory`, `admission` | what a port asks about its users, and the answers from certificates and a users file |
-//! | `access` | authenticates callers by certificate or token, and decides which calls they may make |
-//! | `authorize` | restricts a caller to the keys that it may read and write |
-//! | `gate` | reads a request's body within limits and deadline, and passes it to `unary` or `connectrpc` |
-//! | `plain_http` | translates `GET`, `PUT` and `DELETE` of a key to calls |
-//! | `unary` | runs calls with one request and one response |
-//! | `encoded`, `encodings` | limit the encoded size of requests, and refuse compressed ones |
-//! | `response_body` | holds the part of a response that is not sent yet |
-//! | `console` | serves the web console, and collects the status of all servers for it |
-//! | `own_api`, `service` | put the services together, and pass each call of `connectrpc` to the module that implements it |
-//! | `calls` | implements the calls; `convert` translates messages to the types of [`crate::api`] and back |
-//! | `local` | implements the same calls for a program that embeds the node |
-//! | `scan` | streams the pages of one snapshot |
-//! | `watch` | streams changes of the map |
-//! | `backup` | streams the parts of a backup file |
-//! | `standard` | implements the standard gRPC services: health and reflection |
-//! | `pipeline` | serves many requests over one stream |
-//! | `budget`, `pools`, `sizes` | limit the memory that requests and responses use |
-//! | `status` | encodes failures as a status with details |
-//! | `meters`, `client_text` | count and log requests, and limit the text of clients in logs |
+//! | `port` | what all ports for clients share: admission, limits and HTTP |
+//! | `own_api` | raftmap's own calls, and the console |
+//! | `shared_port` | serves raftmap's API and another protocol on the same addresses |
 //!
 //! Everything that an unauthenticated client can send or hold has a limit in [`ClientPortConfig`]. Memory is allocated
 //! as bytes arrive, never by a length that a client claims.
 
-mod accept;
-mod access;
-mod admission;
-mod admitted;
-mod arrival;
-mod authorize;
-mod backup;
-mod body;
-mod budget;
-mod calls;
-mod client_text;
-mod cluster_check;
-mod config;
-mod connection;
-mod connection_limit;
-mod console;
-mod contents;
-mod convert;
-mod cork;
-mod directory;
 mod earlier_names;
-mod encoded;
-mod encodings;
-mod floods;
-mod gate;
-mod handshakes;
-mod http_server;
-mod http_service;
-mod large_keys;
-pub(crate) mod local;
-mod meters;
-mod other_protocols;
-mod own_api;
-mod pipeline;
-mod plain_http;
-mod pools;
-mod response_body;
-mod scan;
-mod sending;
-mod service;
-mod sessions;
+pub(crate) mod own_api;
+mod port;
 mod shared_port;
-mod sizes;
-mod stall;
-mod standard;
-mod status;
-mod takeover;
-mod timeouts;
-mod unary;
-mod watch;
 
 use std::io;
 use std::net::SocketAddr;
@@ -95,37 +24,36 @@ use std::sync::Arc;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
-use self::accept::Acceptor;
-use self::http_server::HttpServer;
-use self::meters::Meters;
+use self::port::connections::accept::Acceptor;
+use self::port::http::http_server::HttpServer;
+use self::port::meters::Meters;
 use crate::api::ReadAndWrite;
 
-pub use self::admission::Admission;
-pub use self::config::{ClientPortConfig, PipelineLimits, Security};
-#[doc(hidden)]
-pub use self::connection_limit::{OWN_CONNECTIONS, counted_address, share_open_files};
-#[doc(hidden)]
-#[doc(hidden)]
-pub use self::console::is_from_browser;
-pub use self::console::{is_of_this_machine, respond as console_page};
-#[doc(hidden)]
-pub use self::convert::fuzz_request;
-#[doc(hidden)]
-pub use self::directory::{Authentication, Directory, Login, UserSource};
 pub use self::earlier_names::*;
 #[doc(hidden)]
-pub use self::http_server::{Entrance, Listener};
+pub use self::own_api::calls::convert::fuzz_request;
 #[doc(hidden)]
-pub use self::http_service::{EtcdCall, HeldMemory, HttpCall, HttpPort, HttpService};
-pub use self::other_protocols::ConnectionAcceptor;
+pub use self::own_api::console::is_from_browser;
+pub use self::own_api::console::{is_of_this_machine, respond as console_page};
+pub use self::port::callers::admission::Admission;
 #[doc(hidden)]
-pub use self::other_protocols::{AcceptedConnection, Io, RunningRequest};
+pub use self::port::callers::directory::{Authentication, Directory, Login, UserSource};
+pub use self::port::config::{ClientPortConfig, PipelineLimits, Security};
 #[doc(hidden)]
-pub use self::pools::{end_snapshots_before, guard_memory};
+pub use self::port::connections::connection_limit::{OWN_CONNECTIONS, counted_address, share_open_files};
+#[doc(hidden)]
+pub use self::port::http::http_server::{Entrance, Listener};
+#[doc(hidden)]
+pub use self::port::http::http_service::{EtcdCall, HeldMemory, HttpCall, HttpPort, HttpService};
+#[doc(hidden)]
+pub use self::port::http::takeover::{Duplex, Takeover};
+#[doc(hidden)]
+pub use self::port::memory::pools::{end_snapshots_before, guard_memory};
+pub use self::port::other_protocols::ConnectionAcceptor;
+#[doc(hidden)]
+pub use self::port::other_protocols::{AcceptedConnection, Io, RunningRequest};
 #[doc(hidden)]
 pub use self::shared_port::SharedPort;
-#[doc(hidden)]
-pub use self::takeover::{Duplex, Takeover};
 #[doc(hidden)]
 pub use crate::listen::OpenPort;
 

@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use raftmap_client::Client;
 
 use super::{Node, Shared};
-use crate::front::local::{EmbeddedNode, LocalPort};
+use crate::front::own_api::local::{EmbeddedNode, LocalPort};
 
 impl Node {
     /// Returns a client of the cluster that calls this node directly, without a socket, TLS or certificates. It has the

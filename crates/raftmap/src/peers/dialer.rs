@@ -12,13 +12,13 @@ use super::connection::Connection;
 use super::events::{PeerEvent, PeerSink, Refusal};
 use super::frames::{FrameReader, FrameWriter};
 use super::grpc::{self, GrpcReader, GrpcWriter, Rpc};
-use super::hello::{Direction, Hello, PeerRejected, Proof, Rival};
 use super::net::Net;
 use super::peer::Peer;
 use super::security::{Protocol, Secured, host_of};
 use super::session::{FirstFrame, HandshakeError, PeerConnection, run_session};
 use super::stream_end::StreamError;
 use super::wire::Frame;
+use super::wire::hello::{Direction, Hello, PeerRejected, Proof, Rival};
 use crate::reach;
 use crate::repeats::without_numbers;
 

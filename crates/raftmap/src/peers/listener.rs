@@ -11,14 +11,13 @@ use super::connection::{Call, Connection};
 use super::events::{PeerEvent, PeerSink};
 use super::frames::{FrameReader, FrameWriter};
 use super::grpc::{self, GrpcReader, Rpc};
-use super::hello::{Hello, PeerRejected, Proof, Rival};
 use super::net::Net;
 use super::security::{Protocol, Secured};
 use super::session::{FirstFrame, HandshakeError, PeerConnection, run_session};
-use super::snapshots;
 use super::stream_end::CLOSE_TIMEOUT;
 use super::wire::Frame;
-use super::{joining, links, meters, twins};
+use super::wire::hello::{Hello, PeerRejected, Proof, Rival};
+use super::{joining, links, meters, snapshots, twins};
 use crate::listen;
 use crate::tls::renewal::Trust;
 

@@ -12,13 +12,13 @@
 //! | module | task |
 //! |---|---|
 //! | `dialer`, `listener` | keep one connection for each pair of servers: the one with the lower ID dials, or the other after a delay |
-//! | `hello` | identifies the other server and decides whether to accept it |
+//! | `wire::hello` | identifies the other server and decides whether to accept it |
 //! | `twins` | refuses a second process with the identity of a member |
 //! | `presence`, `contacts` | hold this server back at its start, while it asks the others |
 //! | `joining` | describes the cluster to a server that has no data directory yet, or only a copy |
 //! | `session` | sends and receives batches over a connection |
 //! | `peer` | holds the state of each peer: its queue (`Outbox`), and which connection is the active one |
-//! | `snapshots` | copies the state of a server to another one, over a separate connection |
+//! | `snapshots`, `snapshot_state` | copy the state of a server to another one, over a separate connection |
 //! | `links`, `link_ends` | carry the bytes of other protocols, over a separate connection |
 //! | `pending_handshakes` | limits connections that have not identified themselves |
 //! | `frames` | sends and receives frames, directly over TLS or through `grpc` |
@@ -44,7 +44,6 @@ mod dialer;
 mod events;
 mod frames;
 mod grpc;
-mod hello;
 mod joining;
 mod limits;
 mod link_ends;
@@ -58,6 +57,7 @@ mod presence;
 mod released;
 mod security;
 mod session;
+mod snapshot_state;
 mod snapshots;
 mod socket;
 mod stream_end;
@@ -85,11 +85,13 @@ use tracing::info;
 use self::net::Net;
 use self::peer::{Located, Peer};
 use self::pending_handshakes::PendingHandshakes;
-use self::snapshots::{CopyStatusSender, Fetch, FetchTarget, Pacer, SnapshotCache};
+use self::snapshot_state::cache::SnapshotCache;
+use self::snapshot_state::copying::CopyStatusSender;
+use self::snapshot_state::pacer::Pacer;
+use self::snapshots::{Fetch, FetchTarget};
 
 pub(crate) use self::contacts::Contacts;
 pub use self::events::{PeerInfo, Refusal, Room, SinkClosed};
-pub use self::hello::PROTOCOL;
 pub use self::joining::{DescribeCluster, ask_for_cluster};
 pub use self::limits::PeerLimits;
 #[doc(hidden)]
@@ -99,10 +101,13 @@ pub(crate) use self::presence::Presence;
 #[expect(deprecated)]
 pub use self::released::{PeerEvent, PeerSink, Transport};
 pub use self::security::{PeerCheck, Security, SecurityError};
+pub use self::snapshot_state::copying::CopyStatus;
+pub use self::snapshot_state::source::{HeldSnapshot, SnapshotSource};
+pub use self::snapshots::FetchError;
 pub(crate) use self::snapshots::rows::NoRow;
-pub use self::snapshots::{CopyStatus, FetchError, HeldSnapshot, SnapshotSource};
 #[doc(hidden)]
 pub use self::wire::fuzz_frame;
+pub use self::wire::hello::PROTOCOL;
 
 /// The events that a node uses. They are private, so they can grow.
 pub(crate) mod live {

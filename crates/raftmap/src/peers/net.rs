@@ -12,7 +12,6 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
 use super::events::{PeerEvent, PeerSink, SinkClosed};
-use super::hello::{Hello, PROTOCOL, PeerRejected};
 use super::joining::DescribeCluster;
 use super::limits::PeerLimits;
 use super::link_ends::Link;
@@ -20,7 +19,11 @@ use super::peer::Peer;
 use super::pending_handshakes::PendingHandshakes;
 use super::presence::Presence;
 use super::security::Security;
-use super::snapshots::{CopyStatusSender, HeldSnapshot, Pacer, SnapshotCache, SnapshotSource};
+use super::snapshot_state::cache::SnapshotCache;
+use super::snapshot_state::copying::CopyStatusSender;
+use super::snapshot_state::pacer::Pacer;
+use super::snapshot_state::source::{HeldSnapshot, SnapshotSource};
+use super::wire::hello::{Hello, PROTOCOL, PeerRejected};
 use crate::VERSION;
 
 /// This server's identity, its settings and its peers.

@@ -5,7 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use raftmap_replica::copies::{ProcessId, Routes};
 use tokio::sync::{SetOnce, watch};
 
-use super::hello::Rival;
+use super::wire::hello::Rival;
 use crate::random::random_u64;
 
 /// Which process this is, where it looks for the others, and whether it takes part.

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::events::{self, PeerInfo, Refusal, Room, SinkClosed};
 use super::presence::Presence;
-use super::snapshots::SnapshotSource;
+use super::snapshot_state::source::SnapshotSource;
 use super::wire::old_forms;
 use super::{Peers, PeersConfig};
 

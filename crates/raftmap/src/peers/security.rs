@@ -16,9 +16,9 @@ use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::either::Either;
 
 use super::grpc::Rpc;
-use super::hello::{PeerRejected, Proof};
 use super::socket::explain;
 use super::stream_end::CLOSE_TIMEOUT;
+use super::wire::hello::{PeerRejected, Proof};
 use crate::tls::config::{ALPN_PEERS, Credentials, TlsError, TlsFiles};
 use crate::tls::identity::{ClusterName, Identity, Role};
 use crate::tls::renewal::{PeerSettings, PeerTls, Trust};

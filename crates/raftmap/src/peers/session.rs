@@ -17,12 +17,12 @@ use super::connection::Connection;
 use super::events::{PeerEvent, PeerInfo, PeerSink, Refusal};
 use super::frames::{FrameReader, FrameWriter};
 use super::grpc::Rpc;
-use super::hello::{Direction, Hello, PeerRejected, Proof, Rival};
 use super::meters::Dropped;
 use super::net::Net;
 use super::peer::{Outbox, Outgoing, Peer};
 use super::stream_end::{CLOSE_TIMEOUT, Status, StreamError};
 use super::wire::Frame;
+use super::wire::hello::{Direction, Hello, PeerRejected, Proof, Rival};
 use crate::tls::renewal::Trust;
 
 /// Approximate size of frames into which waiting messages are packed.

@@ -10,11 +10,11 @@ use tokio::time::timeout;
 
 use super::dialer::greet;
 use super::grpc::Rpc;
-use super::hello::{Hello, Rival};
 use super::net::Net;
 use super::session::PeerConnection;
 use super::stream_end::{CLOSE_TIMEOUT, Status};
 use super::wire::Frame;
+use super::wire::hello::{Hello, Rival};
 use crate::reach;
 
 /// A server that has moved waits this long if its old address drops packets.

@@ -6,7 +6,7 @@ use raftmap_raft::{Input, LogIndex, LogPosition, NodeId, Snapshot};
 use raftmap_state::DiskSpace;
 
 use super::Replica;
-use crate::event::{Effect, Notice, Now};
+use crate::interface::event::{Effect, Notice, Now};
 
 impl Replica {
     /// Updates the maximum size of the log after the disk space was measured.

@@ -4,11 +4,10 @@ use raftmap_raft::{Input, LogIndex, NodeId};
 use raftmap_state::Member;
 
 use super::Replica;
-use crate::event::{Effect, Notice, StopKind};
-use crate::formation::FormationMessage;
-use crate::peer::PeerMessage;
-use crate::peers::Objection;
-use crate::peers::RefusalKind;
+use crate::cluster::formation::FormationMessage;
+use crate::cluster::peers::{Objection, RefusalKind};
+use crate::interface::event::{Effect, Notice, StopKind};
+use crate::interface::peer::PeerMessage;
 
 impl Replica {
     pub(super) fn peer_connected(&mut self, member: Member, level: u8) {

@@ -8,11 +8,11 @@ use raftmap_state::{
 };
 
 use super::Replica;
-use crate::event::Now;
+use crate::cluster::member_call::MemberCall;
+use crate::cluster::members::{self, Addition, NextMembers, Removal};
 use crate::failure::Reason;
-use crate::member_call::MemberCall;
-use crate::members::{self, Addition, NextMembers, Removal};
-use crate::requests::Stage;
+use crate::interface::event::Now;
+use crate::requests::pending::Stage;
 
 /// A task that a leader does without a request.
 enum LeaderTask {

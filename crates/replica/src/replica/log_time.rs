@@ -5,8 +5,8 @@ use raftmap_state::live::Body;
 use raftmap_state::{LEVEL_OF_OUTAGES, LEVEL_OF_TIME_OFFSETS};
 
 use super::Replica;
-use crate::event::{Notice, Now};
-use crate::peer::PeerBatch;
+use crate::interface::event::{Notice, Now};
+use crate::interface::peer::PeerBatch;
 
 impl Replica {
     /// The time by which clients see keys expire, in milliseconds since the Unix epoch. `None` if this server has

@@ -7,12 +7,12 @@ use raftmap_state::validate::check_member_address;
 use raftmap_state::{Answer, LEVEL_OF_RECORDS, LEVEL_OF_TRACES, NewSession, TraceContext};
 
 use super::Replica;
-use crate::event::{Effect, Now, Request, RequestKind};
+use crate::cluster::levels::{body_at, level_of};
+use crate::cluster::member_call::MemberCall;
 use crate::failure::{Failure, Reason};
-use crate::levels::{body_at, level_of};
-use crate::member_call::MemberCall;
-use crate::peer::{Forward, ForwardReply, ForwardedCall, PeerMessage};
-use crate::requests::{Origin, Stage, is_renewal};
+use crate::interface::event::{Effect, Now, Request, RequestKind};
+use crate::interface::peer::{Forward, ForwardReply, ForwardedCall, PeerMessage};
+use crate::requests::pending::{Origin, Stage, is_renewal};
 
 impl Replica {
     /// Queues a client's request, or refuses it.

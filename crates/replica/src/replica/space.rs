@@ -1,4 +1,4 @@
-//! Disk space as a matter of the cluster: when puts are refused, and how a server with little [room](crate::room)
+//! Disk space as a matter of the cluster: when puts are refused, and how a server with little [room](crate::disks::room)
 //! catches up.
 
 use raftmap_raft::live::{Body as MessageBody, Message};
@@ -7,11 +7,11 @@ use raftmap_state::DiskSpace;
 use raftmap_state::live::Body;
 
 use super::Replica;
-use crate::event::{Effect, Notice, Now};
+use crate::disks::room::Fit;
+use crate::disks::vitals::{StateSize, Vitals};
 use crate::failure::Reason;
-use crate::limits::grows_the_map;
-use crate::room::Fit;
-use crate::vitals::{StateSize, Vitals};
+use crate::interface::event::{Effect, Notice, Now};
+use crate::requests::limits::grows_the_map;
 
 impl Replica {
     /// Called about once a second, and more often under load.

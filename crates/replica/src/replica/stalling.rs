@@ -1,13 +1,13 @@
-//! Watches the [stages](crate::stalls) of this server, and tells the others about them.
+//! Watches the [stages](crate::disks::stalls) of this server, and tells the others about them.
 
 use raftmap_raft::NodeId;
 
 use super::Replica;
-use crate::event::{Notice, Now};
+use crate::disks::stalls::{Progress, Stall};
+use crate::disks::vitals::Vitals;
 use crate::failure::Reason;
-use crate::peer::PeerMessage;
-use crate::stalls::{Progress, Stall};
-use crate::vitals::Vitals;
+use crate::interface::event::{Notice, Now};
+use crate::interface::peer::PeerMessage;
 
 impl Replica {
     /// The stage in which this server is stuck, if any.

@@ -1,12 +1,12 @@
-//! Transfers of leadership: on request, and from a leader whose disk is [unfit](crate::fitness).
+//! Transfers of leadership: on request, and from a leader whose disk is [unfit](crate::disks::fitness).
 
 use raftmap_raft::{FollowerStatus, Input, LogIndex, NodeId};
 
 use super::Replica;
-use crate::event::{Notice, Now};
-use crate::fitness::{Fitness, GaveWay, Unfit};
-use crate::peer::PeerMessage;
-use crate::stalls::Stall;
+use crate::disks::fitness::{Fitness, GaveWay, Unfit};
+use crate::disks::stalls::Stall;
+use crate::interface::event::{Notice, Now};
+use crate::interface::peer::PeerMessage;
 
 /// How long the status shows why this server gave way.
 const SHOWN_MS: u64 = 600_000;

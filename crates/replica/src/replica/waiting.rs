@@ -1,15 +1,15 @@
-//! Decides on which server transactions wait for their conditions, and when they are tried; see [`crate::waits`].
+//! Decides on which server transactions wait for their conditions, and when they are tried; see [`crate::requests::waits`].
 
 use raftmap_raft::{Ctx, NodeId, Outcome};
 use raftmap_state::live::Body;
 use raftmap_state::{LEVEL_OF_RENEWALS, LEVEL_OF_WAITS, Refusal, TraceContext, Write, WriteRequest};
 
 use super::Replica;
-use crate::event::Now;
+use crate::cluster::levels::level_of;
 use crate::failure::{Failure, Reason};
-use crate::levels::level_of;
-use crate::peer::PeerMessage;
-use crate::requests::{Origin, Stage};
+use crate::interface::event::Now;
+use crate::interface::peer::PeerMessage;
+use crate::requests::pending::{Origin, Stage};
 
 /// The maximum number of transactions that wait at a leader, for clients of all servers.
 const WAITS_MAX: usize = 65_536;

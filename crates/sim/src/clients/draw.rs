@@ -20,8 +20,7 @@ use super::{
     is_write,
 };
 use crate::locks;
-use crate::server::START_WALL_MS;
-use crate::time::Time;
+use crate::time::{START_WALL_MS, Time};
 
 impl Clients {
     pub(super) fn draw_call(&mut self, id: usize, now: Time, acknowledged: u64) -> Call {

@@ -33,18 +33,18 @@ const HISTORY: u8 = 29;
 
 /// The expected state after an entry.
 #[derive(Clone, Debug, Default)]
-pub(super) struct State {
-    pub(super) revision: i64,
-    pub(super) compacted: i64,
+pub(crate) struct State {
+    pub(crate) revision: i64,
+    pub(crate) compacted: i64,
     /// The revision of the last compaction whose grace time is over. All changes from there on must be stored.
-    pub(super) kept_from: i64,
-    pub(super) leases: BTreeMap<i64, Lease>,
-    pub(super) offset: TimeOffset,
+    pub(crate) kept_from: i64,
+    pub(crate) leases: BTreeMap<i64, Lease>,
+    pub(crate) offset: TimeOffset,
 }
 
 pub(crate) struct Ledger {
-    pub(super) usage: Versioned,
-    pub(super) model: Model,
+    pub(crate) usage: Versioned,
+    pub(crate) model: Model,
     pub(crate) counts: Counts,
     engine: MemoryEngine,
     machine: StateMachine<MemoryEngine>,
@@ -101,7 +101,7 @@ impl Ledger {
         }
     }
 
-    pub(super) fn state_at(&self, index: LogIndex) -> &State {
+    pub(crate) fn state_at(&self, index: LogIndex) -> &State {
         &self.states[usize::try_from(index.0).expect("logs fit into memory")]
     }
 

@@ -1,15 +1,14 @@
 //! Checks the versioned map against a naive model.
 //!
 //! `model.rs` defines what each request does. `ledger.rs` feeds it with the committed entries, and remembers the
-//! expected state and response for each. `reads.rs` and `watches.rs` compare what servers return with that. `draw.rs`
-//! draws the requests.
+//! expected state and response for each. `reads.rs` and `../versioned_watches.rs` compare what servers return with
+//! that. `draw.rs` draws the requests.
 
 pub(crate) mod draw;
-mod ledger;
-mod model;
+pub(crate) mod ledger;
+pub(crate) mod model;
 mod reads;
 mod watcher;
-mod watches;
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -25,12 +24,12 @@ use crate::oracle::{Checked, Violation, broken};
 pub(crate) struct Counts(pub(crate) BTreeMap<&'static str, u64>);
 
 impl Counts {
-    fn add(&mut self, case: &'static str, count: impl Into<u64>) {
+    pub(crate) fn add(&mut self, case: &'static str, count: impl Into<u64>) {
         *self.0.entry(case).or_default() += count.into();
     }
 }
 
-fn expect_equal<T: Debug + PartialEq>(what: impl Debug, found: &T, expected: &T) -> Checked {
+pub(crate) fn expect_equal<T: Debug + PartialEq>(what: impl Debug, found: &T, expected: &T) -> Checked {
     if found == expected {
         return Ok(());
     }

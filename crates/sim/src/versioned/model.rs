@@ -11,38 +11,38 @@ use raftmap_state::versioned::{
 
 type Map = BTreeMap<Bytes, KeyValue>;
 
-pub(super) struct Change {
-    pub(super) position: Position,
-    pub(super) event: Event,
+pub(crate) struct Change {
+    pub(crate) position: Position,
+    pub(crate) event: Event,
     /// Whether the operation that made the change before this one also made this one.
-    pub(super) continues: bool,
+    pub(crate) continues: bool,
     time_ms: u64,
     map_after: Map,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Lease {
-    pub(super) ttl_seconds: u64,
-    pub(super) deadline_ms: u64,
-    pub(super) is_extended: bool,
-    pub(super) renewed_real_ms: Option<u64>,
+pub(crate) struct Lease {
+    pub(crate) ttl_seconds: u64,
+    pub(crate) deadline_ms: u64,
+    pub(crate) is_extended: bool,
+    pub(crate) renewed_real_ms: Option<u64>,
 }
 
 #[derive(Default)]
-pub(super) struct Model {
-    pub(super) changes: Vec<Change>,
-    pub(super) leases: BTreeMap<i64, Lease>,
-    pub(super) compacted: i64,
+pub(crate) struct Model {
+    pub(crate) changes: Vec<Change>,
+    pub(crate) leases: BTreeMap<i64, Lease>,
+    pub(crate) compacted: i64,
     /// The history before this revision has no grace time.
-    pub(super) purged: i64,
-    pub(super) log_time_ms: u64,
+    pub(crate) purged: i64,
+    pub(crate) log_time_ms: u64,
     /// The simulated time at which the last entry was proposed. `None` below feature level 11, where a restart of all
     /// servers can end leases early.
-    pub(super) real_ms: Option<u64>,
+    pub(crate) real_ms: Option<u64>,
     history_seconds: u64,
 }
 
-pub(super) fn includes(keys: &Keys, key: &Bytes) -> bool {
+pub(crate) fn includes(keys: &Keys, key: &Bytes) -> bool {
     match keys {
         Keys::One(one) => one == key,
         Keys::Range(range) => range.start <= key && (range.end.is_empty() || *key < range.end),
@@ -50,29 +50,29 @@ pub(super) fn includes(keys: &Keys, key: &Bytes) -> bool {
 }
 
 impl Model {
-    pub(super) fn revision(&self) -> i64 {
+    pub(crate) fn revision(&self) -> i64 {
         self.changes.last().map_or(1, |change| change.position.revision)
     }
 
-    pub(super) fn count_before(&self, at: Position) -> usize {
+    pub(crate) fn count_before(&self, at: Position) -> usize {
         self.changes.partition_point(|change| change.position < at)
     }
 
     /// All keys after the changes before `at`.
-    pub(super) fn map_at(&self, at: Position) -> impl Iterator<Item = &KeyValue> {
+    pub(crate) fn map_at(&self, at: Position) -> impl Iterator<Item = &KeyValue> {
         self.changes[..self.count_before(at)].last().into_iter().flat_map(|change| change.map_after.values())
     }
 
-    pub(super) fn read(&self, keys: &Keys, at: Position) -> Vec<KeyValue> {
+    pub(crate) fn read(&self, keys: &Keys, at: Position) -> Vec<KeyValue> {
         self.map_at(at).filter(|found| includes(keys, &found.key)).cloned().collect()
     }
 
-    pub(super) fn leased_keys(&self, lease: i64, revision: i64) -> Vec<Bytes> {
+    pub(crate) fn leased_keys(&self, lease: i64, revision: i64) -> Vec<Bytes> {
         let leased = self.map_at(Position::after(revision)).filter(|found| found.lease == lease);
         leased.map(|found| found.key.clone()).collect()
     }
 
-    pub(super) fn write(&mut self, write: &Write) -> Result<Outcome, Rejection> {
+    pub(crate) fn write(&mut self, write: &Write) -> Result<Outcome, Rejection> {
         let count = self.changes.len();
         let result = self.run(&write.request);
         match result {
@@ -129,7 +129,7 @@ impl Model {
     }
 
     /// The operations that run if the comparisons see `revision`.
-    pub(super) fn decide<'a>(
+    pub(crate) fn decide<'a>(
         &self,
         txn: &'a Txn,
         revision: i64,
@@ -217,14 +217,14 @@ impl Model {
         Outcome::Lease { ttl_seconds }
     }
 
-    pub(super) fn end_lease(&mut self, id: i64) {
+    pub(crate) fn end_lease(&mut self, id: i64) {
         self.leases.remove(&id);
         let revision = self.revision();
         self.delete(self.leased_keys(id, revision), revision + 1);
     }
 
     /// The leases whose deadlines have passed, in the order in which they end.
-    pub(super) fn overdue_leases(&self) -> Vec<i64> {
+    pub(crate) fn overdue_leases(&self) -> Vec<i64> {
         let mut ids: Vec<i64> = self.leases.keys().copied().collect();
         ids.retain(|id| self.leases[id].deadline_ms <= self.log_time_ms);
         ids.sort_by_key(|id| self.leases[id].deadline_ms);
@@ -232,7 +232,7 @@ impl Model {
     }
 
     /// Compacts the revisions that are older than the history time, in whole seconds. Returns whether there were any.
-    pub(super) fn compact_by_age(&mut self) -> bool {
+    pub(crate) fn compact_by_age(&mut self) -> bool {
         let is_old = |change: &Change| change.time_ms / 1000 + self.history_seconds < self.log_time_ms / 1000;
         let last_old = self.changes[..self.changes.partition_point(is_old)].last();
         let revision = last_old.map_or(0, |change| change.position.revision);
@@ -244,7 +244,7 @@ impl Model {
     }
 
     /// Whether more revisions will be compacted without any request.
-    pub(super) fn will_compact(&self) -> bool {
+    pub(crate) fn will_compact(&self) -> bool {
         self.history_seconds > 0 && self.compacted.max(1) < self.revision()
     }
 }

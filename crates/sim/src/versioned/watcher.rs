@@ -13,11 +13,11 @@ pub(crate) const WATCHERS: usize = 2;
 /// A client that watches.
 #[derive(Debug)]
 pub(crate) struct Watch {
-    pub(super) rng: Rng,
-    pub(super) server: NodeId,
-    pub(super) watcher: Option<Watcher>,
+    pub(crate) rng: Rng,
+    pub(crate) server: NodeId,
+    pub(crate) watcher: Option<Watcher>,
     /// If the watcher reads only marked changes: the marks, and the revision up to which changes are compared.
-    pub(super) marked: Option<(Marks, i64)>,
+    pub(crate) marked: Option<(Marks, i64)>,
 }
 
 impl Watch {
@@ -25,7 +25,7 @@ impl Watch {
         Self { rng, server: NodeId(1), watcher: None, marked: None }
     }
 
-    pub(super) fn start(&mut self, state: &State, usage: Versioned) -> Watcher {
+    pub(crate) fn start(&mut self, state: &State, usage: Versioned) -> Watcher {
         let rng = &mut self.rng;
         let next = match rng.u32(..3) {
             0 => rng.i64(state.kept_from - 2..=state.kept_from + 2).max(1),

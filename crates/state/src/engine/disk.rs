@@ -7,7 +7,7 @@
 //! tables never have part of a batch, or a batch without its predecessors (scenario 47). After a crash, rows that were
 //! only in memory are applied again from the log.
 //!
-//! Large values are in [files of their own](super::values), and history is in [its own tree](super::history_tables).
+//! Large values are in [files of their own](super::values), and history is in [its own tree](super::lsm::history_tables).
 //! A [flush](super::flush) keeps the three consistent.
 
 use std::fs;
@@ -20,20 +20,20 @@ use std::time::Instant;
 use bytes::Bytes;
 
 use super::cleaner::{Background, Cleanable, CleanerThread, FreeSpace, Signs, StoredRows, StoredView, Usage};
-use super::error::EngineError;
 use super::files::FileCheck;
 use super::flush::Flush;
-use super::flusher::Flusher;
+use super::layers::flusher::Flusher;
+use super::layers::recent::{Recent, View};
+use super::lsm::tables::{Ingestion, Tables, TablesView};
 use super::merge::{Merged, Source};
 use super::options::DiskOptions;
-use super::recent::{Recent, View};
-use super::tables::{Ingestion, Tables, TablesView};
-use super::value_store::{ValueStore, ValuesView, Wanted};
+use super::space::DiskSpace;
 use super::values::Values;
+use super::values::store::{ValueStore, ValuesView, Wanted};
 use super::{BoxedRows, Engine, Ingest, Row, RowChange, Snapshot};
-use crate::address::Address;
+use crate::error::EngineError;
 use crate::format::layout::{self, Owner};
-use crate::space::DiskSpace;
+use crate::model::address::Address;
 
 /// The minimum and maximum size of a layer. Each compaction of the log seals a layer, too. The maximum usually holds all
 /// rows between two of them, so that they become one table instead of a large and a small one. It is lower with a smaller

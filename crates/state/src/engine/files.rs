@@ -12,7 +12,7 @@ use rustix::fs::{Advice, fadvise};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::cleaner::{StoredView, references};
-use super::error::{Cause, EngineError, FileError, key_in};
+use crate::error::engine::{Cause, EngineError, FileError, key_in};
 use crate::format::layout::{Owner, Use};
 
 /// The size of the read buffer.

@@ -8,11 +8,11 @@
 
 use bytes::Bytes;
 
-use super::error::EngineError;
-use super::value_store::{MARKER_KEY, Marker, ValueStore};
+use super::values::store::{MARKER_KEY, Marker, ValueStore};
+use crate::error::EngineError;
 use crate::format::layout::{self, Owner};
 use crate::format::table;
-use crate::level::LEVEL_OF_VALUE_FILES;
+use crate::model::level::LEVEL_OF_VALUE_FILES;
 
 /// Writes rows with ascending keys to one tree.
 pub(super) trait TableWriter {

@@ -4,8 +4,8 @@ use std::cmp::Ordering;
 
 use bytes::Bytes;
 
-use super::error::EngineError;
 use super::{Row, RowChange};
+use crate::error::EngineError;
 
 /// A row in a source; `None` as value: the row was removed.
 pub(super) type SourceRow = Result<RowChange, EngineError>;

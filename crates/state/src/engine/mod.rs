@@ -5,56 +5,46 @@
 //!
 //! The engines of this crate store large values outside of their tables, and treat the history of the versioned map
 //! apart. [`crate::format::layout`] tells them which rows that concerns.
+//!
+//! | module | task |
+//! |---|---|
+//! | `disk`, `memory` | the engine of servers, and that of the simulator |
+//! | `layers`, `lsm`, `merge` | recent rows in memory, older ones in tables on disk, and reads across both |
+//! | `values`, `cleaner` | store large values in files, and free their space |
+//! | `flush` | writes rows to tables and value files in a safe order |
+//! | `files`, `repair`, `maps` | find damage, repair it, and tell which map a row belongs to |
+//! | `options`, `priority`, `space` | settings, the priority of threads, and when a disk is nearly full |
 
 mod cleaner;
-mod directory;
 mod disk;
-mod dividers;
-mod error;
 mod files;
 mod flush;
-mod flusher;
-mod history_rows;
-mod history_tables;
-mod layer_range;
-mod loaded_table;
+mod layers;
+mod lsm;
+pub(crate) mod maps;
 mod memory;
-mod memory_range;
-mod memory_store;
 mod merge;
 mod options;
 mod priority;
-mod read_ahead;
-mod read_memory;
-mod recent;
 mod repair;
-mod sorted_batch;
-mod table_cache;
-mod table_list;
-mod table_sets;
-mod tables;
-mod tree_version;
-mod upkeep;
-mod value_store;
+pub(crate) mod space;
 mod values;
-mod write_behind;
 
 use bytes::Bytes;
 
 pub use self::cleaner::Usage;
-pub use self::directory::shadow;
 pub use self::disk::{DiskEngine, DiskIngest, DiskSnapshot, FreshDiskEngine};
-pub use self::error::EngineError;
-pub(crate) use self::error::key_in;
 pub use self::files::FileCheck;
+pub use self::lsm::directory::shadow;
 pub use self::memory::{Damage, MemoryEngine, MemoryIngest, MemorySnapshot};
 pub use self::options::DiskOptions;
-pub(crate) use self::read_ahead::ReadAhead;
-pub use self::read_memory::ReadMemory;
-pub(crate) use self::read_memory::reserve_for_read;
 pub use self::repair::{DamagedValue, Loss, Repair, RowCopy};
+pub(crate) use self::values::read_ahead::ReadAhead;
+pub use self::values::read_memory::ReadMemory;
+pub(crate) use self::values::read_memory::reserve_for_read;
 pub use self::values::{awaiting_repairs, without_waiting};
-use crate::address::Address;
+use crate::error::engine::EngineError;
+use crate::model::address::Address;
 
 /// A row that a batch sets (`Some`) or removes (`None`).
 pub type RowChange = (Bytes, Option<Bytes>);

@@ -11,16 +11,16 @@ use raftmap_raft::LogIndex;
 
 use super::cleaner::{StoredView, references};
 use super::disk::{DiskEngine, DiskSnapshot};
-use super::error::{EngineError, Quoted};
+use super::maps::Maps;
 use super::{Engine, Snapshot};
-use crate::address::Address;
 use crate::error::StateError;
+use crate::error::engine::{EngineError, Quoted};
 use crate::format::layout::{self, Owner, Use};
 use crate::format::versioned::{Holder, key as row_key};
 use crate::format::{Applied, Head, MapRow, table};
-use crate::map_name::{MapId, MapName};
-use crate::maps::Maps;
-use crate::versioned::{Change, Effect, Value};
+use crate::model::address::Address;
+use crate::model::map_name::{MapId, MapName};
+use crate::model::versioned::version::{Change, Effect, Value};
 
 /// A value that is in use, and cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,11 +6,11 @@ use bytes::{BufMut, Bytes, BytesMut};
 use raftmap_raft::{LogIndex, NodeId};
 
 use super::{DecodeError, Decoder, put_bytes, put_list, put_varint, versioned};
-use crate::answer::{
+use crate::model::answer::{
     Answer, DeleteAnswer, DropMapAnswer, OperationResult, PutAnswer, Refusal, SessionOpened, TxnAnswer,
 };
-use crate::record::Record;
-use crate::request::SessionId;
+use crate::model::record::Record;
+use crate::model::request::SessionId;
 
 const DONE: u8 = 0;
 const PUT: u8 = 1;

@@ -4,9 +4,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::operation::{decode_expected, decode_operation, put_expected, put_operation};
 use super::{DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, put_bytes, put_list, put_varint};
-use crate::command::{Blocks, Commit, Part, Predecessor, StageId, WriteId};
-use crate::map_name::MapName;
-use crate::request::{Condition, Operation, SessionId, SessionTag};
+use crate::model::command::{Blocks, Commit, Part, Predecessor, StageId, WriteId};
+use crate::model::map_name::MapName;
+use crate::model::request::{Condition, Operation, SessionId, SessionTag};
 
 const CONDITIONS: u8 = 1;
 const OPERATIONS: u8 = 2;

@@ -14,18 +14,18 @@ use super::{
     DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, FLAG_3, FLAG_4, FLAG_5, FLAG_6, put_bytes, put_list,
     put_varint, versioned,
 };
-use crate::command::{Body, Command, Member, MemberAddress, NewSession, SessionLimits, Write};
-use crate::level::{
+use crate::model::command::{Body, Command, Member, MemberAddress, NewSession, SessionLimits, Write};
+use crate::model::level::{
     LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_OUTAGES,
     LEVEL_OF_PREDECESSORS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS,
     LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS,
 };
-use crate::map_name::MapName;
-use crate::request::{
+use crate::model::map_name::MapName;
+use crate::model::request::{
     Condition, Delete, Expected, Operation, Put, PutEntry, SessionId, SessionTag, Txn, WriteRequest,
 };
-use crate::time_offset::TimeOffset;
-use crate::trace::TraceContext;
+use crate::model::time_offset::TimeOffset;
+use crate::model::trace::TraceContext;
 
 const VERSION: u8 = 1;
 
@@ -38,7 +38,7 @@ const IN_MAP: u8 = FLAG_3;
 const WITH_ELEMENTS: u8 = FLAG_4;
 /// The transaction changes records.
 const OF_RECORDS: u8 = FLAG_5;
-/// The write has a guard; see [`crate::records`].
+/// The write has a guard; see [`crate::rows::records`].
 const GUARDED: u8 = FLAG_6;
 
 const RETURN_PREVIOUS: u8 = FLAG_0;

@@ -5,17 +5,12 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{DecodeError, Decoder, put_bytes};
+use crate::model::request::ElementChanges;
 
 /// The longest name of an element, in bytes. It is part of a row's key.
 pub const ELEMENT_NAME_BYTES_MAX: usize = 32 << 10;
 
 const WHAT: &str = "element";
-
-/// Changes to the elements of a key, in order: each sets or removes the element with a name.
-///
-/// They stay encoded from the client to the state machine, because a request can have tens of thousands.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ElementChanges(Bytes);
 
 impl ElementChanges {
     /// Encodes changes: a name with its new value, or with `None` to remove it.

@@ -3,7 +3,7 @@
 use bytes::{Bytes, BytesMut};
 
 use super::{DecodeError, MapRow, layout};
-use crate::address::Address;
+use crate::model::address::Address;
 
 /// The row of a key, or its start if the rest is in a value file. That differs between servers, and changes with time.
 /// So nothing that is replicated may depend on more than the header, the size, and the start of the value.

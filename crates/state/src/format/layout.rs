@@ -13,9 +13,10 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use super::DecodeError;
 use super::table::{self, CURRENT, DELETED, HISTORY, MAP, ROWS_OF_MAPS};
 use super::versioned::{Holder, key as row_key};
-use crate::address::Address;
-use crate::level::{LEVEL_OF_HEADS, LEVEL_OF_VALUE_FILES};
-use crate::versioned::{Counters, FILED_BYTES_MIN, Position, Value};
+use crate::model::address::Address;
+use crate::model::level::{LEVEL_OF_HEADS, LEVEL_OF_VALUE_FILES};
+use crate::model::versioned::counters::Counters;
+use crate::model::versioned::version::{FILED_BYTES_MIN, Position, Value};
 
 /// Rows of maps go to value files from this size on. A smaller one costs merges less than its reads would lose.
 const LARGE_ROW_BYTES: usize = 1024;

@@ -21,7 +21,7 @@ pub(crate) use answer::put_result;
 pub use answer::{decode_result, encode_result};
 pub(crate) use block::{Block, OpenBlock};
 pub use command::{DecodedCommand, RequestBytes};
-pub use elements::{ELEMENT_NAME_BYTES_MAX, ElementChanges};
+pub use elements::ELEMENT_NAME_BYTES_MAX;
 pub(crate) use head::Head;
 pub(crate) use row::{
     Applied, MapIdRow, MapRow, SessionRow, decode_element_id_count, decode_member, decode_member_address_row,
@@ -32,7 +32,7 @@ pub(crate) use stage::StageRow;
 
 use bytes::{BufMut, Bytes};
 
-use crate::level::{LEVEL, LEVEL_FIRST};
+use crate::model::level::{LEVEL, LEVEL_FIRST};
 
 /// Bytes that this version cannot decode. If they are in the log or the engine, the server stops.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

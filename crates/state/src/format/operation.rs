@@ -5,11 +5,10 @@ use std::num::NonZeroU64;
 use bytes::{BufMut, BytesMut};
 use raftmap_raft::LogIndex;
 
-use super::elements::ElementChanges;
 use super::{DecodeError, Decoder, put_bytes, put_varint};
-use crate::request::{
-    AddEntry, Condition, ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Operation, PublishEntry,
-    PutEntry, RenameEntry,
+use crate::model::request::{
+    AddEntry, Condition, ElementChanges, ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Operation,
+    PublishEntry, PutEntry, RenameEntry,
 };
 
 const EXPECT_EXISTS: u8 = 1;

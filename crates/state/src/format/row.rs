@@ -7,12 +7,12 @@ use raftmap_raft::{GroupId, LogIndex, LogPosition, Membership, MembershipError, 
 
 use super::command::{decode_member_address, put_member_address};
 use super::{DecodeError, Decoder, table};
-use crate::command::{Member, MemberAddress};
-use crate::expiry_time::ExpiryTime;
-use crate::level::{LEVEL_FIRST, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS, LEVEL_OF_TIME_OFFSETS};
-use crate::map_name::MapId;
-use crate::record::Record;
-use crate::time_offset::TimeOffset;
+use crate::model::command::{Member, MemberAddress};
+use crate::model::expiry_time::ExpiryTime;
+use crate::model::level::{LEVEL_FIRST, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS, LEVEL_OF_TIME_OFFSETS};
+use crate::model::map_name::MapId;
+use crate::model::record::Record;
+use crate::model::time_offset::TimeOffset;
 
 /// The progress of the state machine. It is committed atomically with the rows that it describes (scenario 47).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -331,4 +331,19 @@ pub(crate) fn encode_record(index: LogIndex, value: &[u8]) -> Bytes {
 pub(crate) fn decode_record(bytes: Bytes) -> Result<(LogIndex, Bytes), DecodeError> {
     let mut decoder = Decoder::new(bytes);
     Ok((LogIndex(decoder.u64_le("record")?), decoder.rest()))
+}
+
+impl ExpiryTime {
+    /// The size of the encoding that [`Self::put`] writes.
+    pub(crate) const BYTES: usize = 16;
+
+    pub(crate) fn put(&self, out: &mut impl BufMut) {
+        out.put_u64_le(self.reached_ms);
+        out.put_u64_le(self.resumes_ms);
+    }
+
+    pub(crate) fn decode(decoder: &mut Decoder) -> Result<Self, DecodeError> {
+        const WHAT: &str = "expiry time";
+        Ok(Self { reached_ms: decoder.u64_le(WHAT)?, resumes_ms: decoder.u64_le(WHAT)? })
+    }
 }

@@ -3,7 +3,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{DecodeError, Decoder};
-use crate::map_name::MapId;
+use crate::model::map_name::MapId;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StageRow {

@@ -8,9 +8,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 use raftmap_raft::NodeId;
 
 use super::DecodeError;
-use crate::command::StageId;
-use crate::map_name::{MapId, MapName};
-use crate::request::SessionId;
+use crate::model::command::StageId;
+use crate::model::map_name::{MapId, MapName};
+use crate::model::request::SessionId;
 
 const APPLIED: u8 = 1;
 pub(super) const MAP: u8 = 2;

@@ -9,13 +9,13 @@ use std::hash::BuildHasher;
 use bytes::{Bytes, BytesMut};
 use foldhash::fast::RandomState;
 
-use crate::command::{Part, StageId};
 use crate::engine::{Engine, RowChange};
 use crate::error::StateError;
 use crate::format::{Block, Decoder, Head, put_varint, table};
-use crate::map_name::MapId;
-use crate::overlay::Overlay;
-use crate::request::{Condition, Expected, Operation};
+use crate::model::command::{Part, StageId};
+use crate::model::map_name::MapId;
+use crate::model::request::{Condition, Expected, Operation};
+use crate::rows::overlay::Overlay;
 
 /// No further rows are kept beyond this size. A key takes about 17 bytes, an absent one 1.
 const ROWS_BYTES_MAX: usize = 128 << 20;

@@ -4,10 +4,10 @@ use bytes::Bytes;
 use raftmap_raft::LogIndex;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::command::{Blocks, Body, Command, Commit, Part, Predecessor, StageId, Write, WriteId};
 use crate::format::{Block, OpenBlock};
-use crate::map_name::MapName;
-use crate::request::{Condition, ElementsEntry, Expected, Operation, Txn};
+use crate::model::command::{Blocks, Body, Command, Commit, Part, Predecessor, StageId, Write, WriteId};
+use crate::model::map_name::MapName;
+use crate::model::request::{Condition, ElementsEntry, Expected, Operation, Txn};
 use crate::validate::{InvalidRequest, check_possible_condition, check_possible_operation};
 
 /// The limits of a block, unless it has only one item. A server reads the keys of a block in one step.

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, Bytes};
 use raftmap_raft::LogIndex;
 
-use crate::command::{Part, StageId};
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
-use crate::expiry_time::ExpiryTime;
 use crate::format::{MapRow, StageRow, table};
-use crate::overlay::Overlay;
+use crate::model::command::{Part, StageId};
+use crate::model::expiry_time::ExpiryTime;
+use crate::rows::overlay::Overlay;
 
 /// The rows of all stages. There are only as many as writes in progress.
 pub(crate) struct Stages(BTreeMap<StageId, StageRow>);

@@ -6,12 +6,13 @@ use super::StateMachine;
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::{Applied, Head};
-use crate::lookup::read_compared;
-use crate::map_name::MapId;
-use crate::overlay::Overlay;
-use crate::request::Condition;
-use crate::watch::{Awaited, ChangeKind, KeyChange};
-use crate::whole_hash::{self, Joiner};
+use crate::model::key_change::{ChangeKind, KeyChange};
+use crate::model::map_name::MapId;
+use crate::model::request::Condition;
+use crate::rows::lookup::read_compared;
+use crate::rows::overlay::Overlay;
+use crate::rows::whole_hash::{self, Joiner};
+use crate::watch::Awaited;
 
 impl<E: Engine> StateMachine<E> {
     /// Adds a condition to wait for. [`Self::satisfied`] returns `number` once it holds.

@@ -7,9 +7,10 @@ use super::StateMachine;
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::{Applied, Head, layout};
-use crate::overlay::Overlay;
-use crate::watch::{Change, ChangeKind, KeyChange, Moment};
-use crate::whole_hash::{self, Joiner};
+use crate::model::key_change::{ChangeKind, KeyChange};
+use crate::rows::overlay::Overlay;
+use crate::rows::whole_hash::{self, Joiner};
+use crate::watch::{Change, Moment};
 
 /// The limit for the values that one entry reads for watchers. They read the others themselves.
 const READ_BYTES_MAX: usize = 8 << 20;

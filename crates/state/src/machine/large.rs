@@ -4,14 +4,14 @@ use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
 use super::{StateMachine, Step};
-use crate::answer::{Answer, Refusal, TxnAnswer};
-use crate::command::{Blocks, Body, Command, Commit, Part, Predecessor, StageId};
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::{Block, RequestBytes, StageRow};
 use crate::large::Stages;
-use crate::overlay::Overlay;
-use crate::request::{Condition, Expected, Operation, SessionTag};
+use crate::model::answer::{Answer, Refusal, TxnAnswer};
+use crate::model::command::{Blocks, Body, Command, Commit, Part, Predecessor, StageId};
+use crate::model::request::{Condition, Expected, Operation, SessionTag};
+use crate::rows::overlay::Overlay;
 use crate::validate::{check_possible, check_possible_condition, check_possible_operation};
 
 /// The first block of operations suggests how many rows a commit changes, up to this limit.

@@ -3,12 +3,13 @@
 use raftmap_raft::{Entry, Payload};
 
 use super::StateMachine;
-use crate::command::{Body, Command, Write};
 use crate::engine::{Engine, Loss};
 use crate::error::StateError;
-use crate::map_name::MapName;
-use crate::request::{Delete, WriteRequest};
-use crate::versioned::{self, Keys, Operation, Request, Txn};
+use crate::model::command::{Body, Command, Write};
+use crate::model::map_name::MapName;
+use crate::model::request::{Delete, WriteRequest};
+use crate::model::versioned::request::{Keys, Operation, Request, Txn};
+use crate::versioned;
 
 impl<E: Engine> StateMachine<E> {
     /// Applies an entry that is in no log, and deletes the key if its whole value is lost. Returns whether it was.

@@ -4,13 +4,13 @@ use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
 use super::StateMachine;
-use crate::answer::Refusal;
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::{MapIdRow, MapRow, table};
 use crate::limits::{DROPPED_ROWS_PER_ENTRY, MAPS_MAX};
-use crate::map_name::{MapId, MapName};
-use crate::overlay::Overlay;
+use crate::model::answer::Refusal;
+use crate::model::map_name::{MapId, MapName};
+use crate::rows::overlay::Overlay;
 
 /// How many existing maps are checked, and forgotten if empty, whenever a map is created. More than one, so that the
 /// number of empty maps falls.

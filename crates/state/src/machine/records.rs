@@ -1,4 +1,4 @@
-//! Applies changes of [records](crate::records).
+//! Applies changes of [records](crate::rows::records).
 
 use std::sync::Arc;
 
@@ -6,13 +6,13 @@ use bytes::Bytes;
 use raftmap_raft::NodeId;
 
 use super::{StateMachine, Step};
-use crate::answer::{Answer, Refusal};
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::{encode_record, table};
-use crate::overlay::Overlay;
-use crate::records::Records;
-use crate::request::{Operation, SessionTag, Txn};
+use crate::model::answer::{Answer, Refusal};
+use crate::model::request::{Operation, SessionTag, Txn};
+use crate::rows::overlay::Overlay;
+use crate::rows::records::Records;
 
 impl<E: Engine> StateMachine<E> {
     /// Applies a change that its session has admitted. `tag` includes the hash of the request.

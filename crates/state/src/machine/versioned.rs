@@ -1,11 +1,11 @@
 //! Applies writes to the versioned map.
 
 use super::{StateMachine, Step};
-use crate::answer::{Answer, Refusal};
 use crate::engine::Engine;
 use crate::error::StateError;
-use crate::request::SessionTag;
-use crate::versioned::Write;
+use crate::model::answer::{Answer, Refusal};
+use crate::model::request::SessionTag;
+use crate::model::versioned::request::Write;
 
 impl<E: Engine> StateMachine<E> {
     /// Applies a write that its session has admitted. `tag` includes the hash of the request.

@@ -2,19 +2,19 @@
 
 use raftmap_raft::LogIndex;
 
+use super::map::MapStep;
+use super::sessions::Admission;
 use super::{StateMachine, Step};
-use crate::answer::{Answer, Refusal};
-use crate::command::Write;
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::{RequestBytes, put_result};
 use crate::large::Lookahead;
-use crate::map::MapStep;
-use crate::map_name::{MapId, MapName};
-use crate::overlay::Overlay;
-use crate::request::{SessionTag, WriteRequest};
-use crate::sessions::Admission;
-use crate::whole_hash::Joiner;
+use crate::model::answer::{Answer, Refusal};
+use crate::model::command::Write;
+use crate::model::map_name::{MapId, MapName};
+use crate::model::request::{SessionTag, WriteRequest};
+use crate::rows::overlay::Overlay;
+use crate::rows::whole_hash::Joiner;
 
 impl<E: Engine> StateMachine<E> {
     pub(super) fn apply_write(

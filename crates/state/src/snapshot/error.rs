@@ -3,8 +3,7 @@
 use bytes::Bytes;
 use raftmap_raft::GroupId;
 
-use crate::engine::EngineError;
-use crate::error::StateError;
+use crate::error::{EngineError, StateError};
 use crate::format::DecodeError;
 
 /// Why a snapshot was rejected. Only [`Self::Engine`] is a failure of this server, which must stop. After other errors,

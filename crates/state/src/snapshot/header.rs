@@ -5,8 +5,8 @@ use raftmap_raft::{GroupId, LogIndex, Membership};
 
 use super::chunk::{self, Chunk, Kind};
 use super::error::SnapshotError;
-use crate::applied_state::AppliedState;
 use crate::format::{Applied, decode_membership, encode_membership};
+use crate::rows::applied_state::AppliedState;
 
 /// The state that a snapshot contains.
 #[derive(Clone, Debug, PartialEq, Eq)]

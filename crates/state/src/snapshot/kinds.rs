@@ -3,11 +3,12 @@
 use bytes::{Bytes, BytesMut};
 use raftmap_raft::{LogIndex, LogPosition};
 
-use crate::engine::{EngineError, Ingest, MemoryEngine};
+use crate::engine::{Ingest, MemoryEngine};
+use crate::error::EngineError;
 use crate::format::Applied;
 use crate::format::table::{self, Table, VersionedTable};
-use crate::records::Records;
-use crate::versioned::{Counters, REVISION_GAP};
+use crate::model::versioned::counters::{Counters, REVISION_GAP};
+use crate::rows::records::Records;
 
 /// Keeps no rows, to verify a snapshot only.
 #[derive(Debug, Default)]

@@ -33,5 +33,4 @@ pub use error::SnapshotError;
 pub use header::SnapshotHeader;
 pub use install::SnapshotInstall;
 pub use kinds::{Discarded, OfNewCluster};
-pub(crate) use portable::portable_rows;
 pub use reader::{SnapshotChunks, SnapshotReader};

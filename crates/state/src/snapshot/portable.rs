@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::engine::{EngineError, ReadAhead, Row, Snapshot, key_in};
+use crate::engine::{ReadAhead, Row, Snapshot};
+use crate::error::engine::{EngineError, key_in};
 use crate::format::layout::Kept;
 use crate::format::versioned::Holder;
 use crate::format::{DecodeError, table};
-use crate::versioned::Value;
+use crate::model::versioned::version::Value;
 
 pub(crate) type PortableRows = Box<dyn Iterator<Item = Result<Row, EngineError>> + Send>;
 

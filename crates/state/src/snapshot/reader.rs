@@ -10,11 +10,32 @@ use super::error::SnapshotError;
 use super::header::SnapshotHeader;
 use super::portable::{PortableRows, portable_rows};
 use super::progress::Progress;
-use crate::digest::ContentDigest;
-use crate::engine::{EngineError, Row, Snapshot};
-use crate::error::StateError;
+use crate::engine::{Engine, Row, Snapshot};
+use crate::error::{EngineError, StateError};
 use crate::format::{Applied, put_bytes, table};
-use crate::lookup::read_membership;
+use crate::read::reader::Reader;
+use crate::rows::digest::ContentDigest;
+use crate::rows::lookup::read_membership;
+
+impl<E: Engine> Reader<E> {
+    /// Opens a snapshot of the current state, to send or store it. Writes continue meanwhile.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn snapshot(&self) -> Result<SnapshotReader<E::Snapshot>, StateError> {
+        let (view, applied) = self.view()?;
+        SnapshotReader::new(view, applied)
+    }
+
+    /// Starts to hash all current rows.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn content_digest(&self) -> Result<ContentDigest, StateError> {
+        let (snapshot, applied) = self.view()?;
+        Ok(ContentDigest::new(applied.position, portable_rows(&Arc::new(snapshot), &table::ALL_SPAN.0)))
+    }
+}
 
 /// A state machine at one applied position. Its stream can be read several times, and from any chunk on. Writes
 /// continue meanwhile, but replaced rows stay on disk until this is dropped.

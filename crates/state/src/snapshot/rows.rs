@@ -3,14 +3,14 @@
 use bytes::Bytes;
 use raftmap_raft::{LogIndex, Membership};
 
-use crate::expiry::check_deadline_row;
 use crate::format::{
     Applied, DecodeError, MapIdRow, MapRow, SessionRow, StageRow, decode_element_id_count, decode_member,
     decode_member_address_row, decode_membership, decode_record, decode_scanned, table, versioned,
 };
-use crate::kept::{check_answers_row, check_large_answer_row};
+use crate::model::versioned::counters::Counters;
+use crate::rows::expiry::check_deadline_row;
+use crate::rows::kept::{check_answers_row, check_large_answer_row};
 use crate::validate::KEY_BYTES_CEILING;
-use crate::versioned::Counters;
 
 /// The longest key of a row: that of a deleted version.
 const ROW_KEY_BYTES_MAX: usize = versioned::key::deleted_bytes(KEY_BYTES_CEILING);

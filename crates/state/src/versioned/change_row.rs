@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 
-use super::version::{Change, Effect, Position};
 use crate::error::StateError;
 use crate::format::versioned::OldChange;
-use crate::key_range::KeyRange;
+use crate::model::key_range::KeyRange;
+use crate::model::versioned::version::{Change, Effect, Position};
 
 /// The cost of reading a change besides its key and values, in bytes.
 pub(super) const CHANGE_BYTES: usize = 64;

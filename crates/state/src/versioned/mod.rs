@@ -22,49 +22,32 @@
 //! The result of a transaction holds no values, only which branches ran and how many keys were deleted. The server
 //! that received the request reads ranges and previous values afterwards, at the positions of their operations. So
 //! results stay small, and no server sorts a range while it applies the log.
+//!
+//! The code is in `write`, `read` and `watch`, and what they share is beside them. Requests and results are in
+//! `model/versioned`, and their encodings in `format/versioned`.
 
-mod answer;
-mod apply;
 mod change_row;
-mod changes;
-mod counters;
-mod current;
-mod delete;
-mod events;
-mod history;
-mod import;
 mod lease_table;
-mod leases;
-mod level9;
-mod marks;
-mod past;
-mod query;
-mod request;
-mod step;
+mod read;
 mod summaries;
 mod sweeps;
-mod tail;
 mod validate;
-mod version;
-mod view;
-mod watcher;
+mod watch;
+mod write;
 
-pub use answer::{Answer, Outcome, Rejection, TxnOutcome};
-pub(crate) use apply::VersionedMap;
-pub use change_row::Changed;
-pub(crate) use counters::Counters;
-pub use counters::{GRACE_MS, REVISION_GAP};
-pub use events::{Event, REVISION_BYTES_MAX};
-pub use lease_table::LEASES_MAX;
-pub(crate) use lease_table::LeaseRow;
-pub use leases::TTL_SECONDS_MAX;
-pub use marks::{Compared, Marks};
-pub use query::{Query, Selection, SortBy};
-pub use request::{
+pub use crate::model::versioned::answer::{Answer, Outcome, Rejection, TxnOutcome};
+pub use crate::model::versioned::counters::{GRACE_MS, REVISION_GAP};
+pub use crate::model::versioned::lease::LEASES_MAX;
+pub use crate::model::versioned::request::{
     Compare, Import, Keys, NESTING_MAX, Operand, Operation, Put, Relation, Request, Txn, Write,
 };
+pub use crate::model::versioned::version::{KeyValue, Position};
+pub use change_row::Changed;
+pub use read::query::{Query, Selection, SortBy};
+pub use read::view::{Lease, Rows, View};
 pub(crate) use summaries::Summaries;
-pub(crate) use version::{Bulk, Change, Effect, FILED_BYTES_MIN, SHORTCUTS_MAX, Sweep, Value, Version};
-pub use version::{KeyValue, Position};
-pub use view::{Lease, Rows, View};
-pub use watcher::{Page, Span, Watcher};
+pub use watch::events::{Event, REVISION_BYTES_MAX};
+pub use watch::marks::{Compared, Marks};
+pub use watch::watcher::{Page, Span, Watcher};
+pub(crate) use write::apply::VersionedMap;
+pub use write::leases::TTL_SECONDS_MAX;

@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 
 use super::change_row::{ChangeRows, Changed};
-use super::version::Position;
 use crate::error::StateError;
-use crate::key_range::KeyRange;
+use crate::model::key_range::KeyRange;
+use crate::model::versioned::version::Position;
 
 /// A revision whose keys take more memory than this is not summarized. Only feature level 9 has such revisions.
 const SUMMARY_BYTES_MAX: usize = 4 << 20;

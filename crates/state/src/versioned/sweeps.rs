@@ -2,17 +2,17 @@
 //!
 //! A request deletes only a few thousand keys one by one. For more, it records one change for the whole range or
 //! lease, which takes effect at once: reads and writes compare each row with the unfinished bulk deletions. Later
-//! entries [remove the rows](super::delete) in steps.
+//! entries [remove the rows](super::write::delete) in steps.
 
 use std::sync::Arc;
 
-use super::counters::Counters;
-use super::version::{Position, Sweep, Version};
 use crate::engine::Snapshot;
 use crate::error::StateError;
 use crate::format::table;
 use crate::format::versioned::key as row_key;
-use crate::key_range::KeyRange;
+use crate::model::key_range::KeyRange;
+use crate::model::versioned::counters::Counters;
+use crate::model::versioned::version::{Position, Sweep, Version};
 
 /// In the order of their positions. Usually there are none. Clones are cheap.
 #[derive(Clone, Debug, Default)]

@@ -1,8 +1,8 @@
 //! Validates requests to the versioned map before they are proposed.
 
-use super::leases::TTL_SECONDS_MAX;
-use super::request::{Import, Keys, NESTING_MAX, Operand, Operation, Request, Txn};
-use crate::invalid_request::InvalidRequest;
+use super::write::leases::TTL_SECONDS_MAX;
+use crate::model::invalid_request::InvalidRequest;
+use crate::model::versioned::request::{Import, Keys, NESTING_MAX, Operand, Operation, Request, Txn};
 use crate::validate::{KEY_BYTES_CEILING, RequestLimits, VALUE_BYTES_CEILING};
 
 /// The highest revision of an import. It leaves room for all later revisions.

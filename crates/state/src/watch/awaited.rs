@@ -6,10 +6,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 
-use crate::map_name::MapName;
-use crate::record::Record;
-use crate::request::{Condition, SessionId, SessionTag};
-use crate::whole_hash;
+use crate::model::map_name::MapName;
+use crate::model::record::Record;
+use crate::model::request::{Condition, SessionId, SessionTag};
+use crate::rows::whole_hash;
 
 /// What a transaction waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,9 +8,10 @@ use raftmap_raft::LogIndex;
 
 use super::position::Position;
 use super::watched::Watched;
-use crate::expiry_time::ExpiryTime;
-use crate::map_name::MapName;
-use crate::time_offset::TimeOffset;
+use crate::model::expiry_time::ExpiryTime;
+use crate::model::key_change::{ChangeKind, KeyChange};
+use crate::model::map_name::MapName;
+use crate::model::time_offset::TimeOffset;
 
 /// How many changes are read under the lock at once. Applying entries has to wait meanwhile.
 const READ_MAX: usize = 1024;
@@ -30,27 +31,6 @@ impl Moment {
     }
 }
 
-/// What an entry did to a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ChangeKind {
-    Set,
-    Deleted,
-    Expired,
-    Published,
-    /// All keys of the map were removed.
-    MapDropped,
-}
-
-/// What an entry did to a key, as the state machine passes it on.
-#[derive(Clone, Copy)]
-pub(crate) struct KeyChange<'a> {
-    pub(crate) kind: ChangeKind,
-    pub(crate) map: &'a MapName,
-    pub(crate) key: &'a [u8],
-    /// The [head](crate::format::Head) of the new row, or the message.
-    pub(crate) row: Option<&'a Bytes>,
-}
-
 impl KeyChange<'_> {
     /// The least memory that its [`Change`] takes, in bytes.
     pub(crate) fn bytes(&self) -> usize {
@@ -63,7 +43,7 @@ impl KeyChange<'_> {
 pub(crate) struct Change {
     pub(crate) at: Moment,
     pub(crate) kind: ChangeKind,
-    /// Whether the row is a pointer, or has only the header of a hash that may be [small](crate::whole_hash).
+    /// Whether the row is a pointer, or has only the header of a hash that may be [small](crate::rows::whole_hash).
     pub(crate) lacks_value: bool,
     /// The time offset for the expiry time in the row.
     pub(crate) offset: TimeOffset,
@@ -76,7 +56,7 @@ pub(crate) struct Change {
 }
 
 /// Distinguishes the keys of maps: nothing for the default map, otherwise the name and a zero byte.
-pub(super) fn map_prefix(map: &MapName) -> impl Iterator<Item = &[u8]> {
+pub(crate) fn map_prefix(map: &MapName) -> impl Iterator<Item = &[u8]> {
     let end: &[u8] = if map.is_default() { &[] } else { &[0] };
     [map.as_bytes(), end].into_iter()
 }
@@ -143,10 +123,10 @@ fn batch_bytes(batch: &Vec<Change>) -> usize {
 }
 
 /// The changes of the entries that the engine commits together.
-pub(super) type Batch = Arc<Vec<Change>>;
+pub(crate) type Batch = Arc<Vec<Change>>;
 
 /// Receives each batch, whether or not the change log keeps it. Applying entries waits for these calls.
-pub(super) trait Listener: Send + Sync {
+pub(crate) trait Listener: Send + Sync {
     /// The engine is about to commit this batch, which takes `bytes` of memory.
     fn add(&self, batch: &Batch, bytes: usize);
 
@@ -218,7 +198,7 @@ impl ChangeLog {
     }
 
     /// Passes all further batches to a listener, as long as it exists.
-    pub(super) fn listen(&self, listener: Weak<dyn Listener>) {
+    pub(crate) fn listen(&self, listener: Weak<dyn Listener>) {
         let mut kept = self.lock();
         kept.listeners.retain(|listener| listener.strong_count() > 0);
         kept.listeners.push(listener);

@@ -9,9 +9,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use raftmap_raft::LogIndex;
 
 use super::changed_keys::ChangedKeys;
-use super::changes::{Batch, Change, ChangeKind, Listener};
+use super::changes::{Batch, Change, Listener};
 use super::page::{Draft, MapChange};
-use crate::map_name::MapName;
+use crate::model::key_change::ChangeKind;
+use crate::model::map_name::MapName;
 
 /// How many changes one read looks at.
 const STEP_CHANGES: usize = 256;
@@ -138,8 +139,9 @@ mod tests {
     use bytes::BytesMut;
 
     use super::*;
-    use crate::time_offset::TimeOffset;
-    use crate::watch::{ChangeLog, KeyChange, Moment};
+    use crate::model::key_change::KeyChange;
+    use crate::model::time_offset::TimeOffset;
+    use crate::watch::{ChangeLog, Moment};
 
     fn at(index: u64) -> Moment {
         Moment { index: LogIndex(index), expired_ms: 0 }

@@ -3,11 +3,12 @@
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
-use super::changes::{Change, ChangeKind};
+use super::changes::Change;
 use crate::format::{DecodeError, Head};
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
-use crate::record::Record;
-use crate::whole_hash::SMALL_BYTES_MAX;
+use crate::model::key_change::ChangeKind;
+use crate::model::record::Record;
+use crate::rows::whole_hash::SMALL_BYTES_MAX;
 
 /// Why a watcher receives a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,19 +54,19 @@ pub struct WatchPage {
 }
 
 /// A page under construction.
-pub(super) struct Draft {
-    pub(super) changes: Vec<MapChange>,
+pub(crate) struct Draft {
+    pub(crate) changes: Vec<MapChange>,
     /// The positions of the changes whose values must still be read.
-    pub(super) unread: Vec<usize>,
+    pub(crate) unread: Vec<usize>,
     keys_only: bool,
     bytes: u64,
     bytes_max: u64,
     /// The time up to which keys had expired at the last change.
-    pub(super) expired_ms: u64,
+    pub(crate) expired_ms: u64,
 }
 
 impl Draft {
-    pub(super) fn new(keys_only: bool, bytes_max: u64) -> Self {
+    pub(crate) fn new(keys_only: bool, bytes_max: u64) -> Self {
         Self {
             changes: Vec::new(),
             unread: Vec::new(),
@@ -77,21 +78,21 @@ impl Draft {
     }
 
     /// An empty page with the same settings.
-    pub(super) fn to_empty(&self) -> Self {
+    pub(crate) fn to_empty(&self) -> Self {
         Self::new(self.keys_only, self.bytes_max)
     }
 
     /// How many bytes are left.
-    pub(super) fn bytes_left(&self) -> u64 {
+    pub(crate) fn bytes_left(&self) -> u64 {
         self.bytes_max.saturating_sub(self.bytes)
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         self.bytes_left() == 0
     }
 
     /// Adds a change. Returns `false` if it does not fit; the first one always fits.
-    pub(super) fn push_change(&mut self, change: &Change) -> Result<bool, DecodeError> {
+    pub(crate) fn push_change(&mut self, change: &Change) -> Result<bool, DecodeError> {
         let expired_ms = change.at.expired_ms;
         let lacks_value = change.lacks_value && !self.keys_only;
         let (change, cut_bytes) = self.map_change(change)?;
@@ -131,7 +132,7 @@ impl Draft {
     }
 
     /// Adds current records of the map.
-    pub(super) fn push_records(&mut self, records: Vec<Record>) {
+    pub(crate) fn push_records(&mut self, records: Vec<Record>) {
         for record in records {
             self.bytes = self.bytes.saturating_add(result_bytes(Some(&record)));
             self.changes.push(MapChange { revision: record.revision, cause: ChangeCause::Put, record });

@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 
-use crate::key_range::{KeyRange, contains, merged};
-use crate::map_name::MapName;
+use crate::model::key_range::{KeyRange, contains, merged};
+use crate::model::map_name::MapName;
 
 /// Ranges outlast their watchers by one or two such periods, since a client that polls has none between its requests.
 const PERIOD_MS: u64 = 30_000;
@@ -23,7 +23,7 @@ pub(crate) struct Watched {
 
 /// Keeps ranges watched as long as it exists.
 #[derive(Debug)]
-pub(super) struct Registration {
+pub(crate) struct Registration {
     /// The identity of its [`Watched`].
     owner: Arc<()>,
     bytes: usize,
@@ -43,11 +43,11 @@ struct Ranges {
 }
 
 impl Watched {
-    pub(super) fn has(&self, registration: &Registration) -> bool {
+    pub(crate) fn has(&self, registration: &Registration) -> bool {
         Arc::ptr_eq(&self.identity, &registration.owner)
     }
 
-    pub(super) fn register(&self, map: &MapName, ranges: &[KeyRange]) -> Arc<Registration> {
+    pub(crate) fn register(&self, map: &MapName, ranges: &[KeyRange]) -> Arc<Registration> {
         let bounds: Vec<_> = ranges.iter().map(|range| (range.start.clone(), range.end.clone())).collect();
         let key = (map.clone(), bounds);
         let mut all = self.ranges.lock().unwrap_or_else(PoisonError::into_inner);

@@ -22,9 +22,9 @@ use self::list::List;
 use self::objects::Objects;
 use self::setup::Setup;
 use self::update::Update;
-use crate::connect::{ConnectArgs, block_on};
+use crate::client::connect::{ConnectArgs, block_on};
 use crate::exit::Failure;
-use crate::output;
+use crate::io::output;
 
 #[derive(Args)]
 #[command(next_help_heading = "Kubernetes")]

@@ -23,7 +23,7 @@ use super::tally::Tally;
 use super::usage::Usage;
 use super::watches::{self, Records};
 use crate::exit::Failure;
-use crate::output;
+use crate::io::output;
 
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(30);
 /// A write that is later than this is skipped. By then, a kubelet's next renewal is due.

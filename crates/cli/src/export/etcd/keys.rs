@@ -10,7 +10,7 @@ use buffa::Message;
 use raftmap_etcd::Entries;
 use raftmap_etcd_proto::mvccpb::KeyValue;
 
-use crate::etcd::source::Leases;
+use crate::client::etcd::source::Leases;
 use crate::exit::Failure;
 
 /// The keys that have been read so far.

@@ -14,13 +14,13 @@ use serde_json::json;
 
 use self::keys::Unsorted;
 use super::progress::progress_bar;
-use crate::backup;
-use crate::connect::block_on;
-use crate::etcd::access::Access;
-use crate::etcd::source::{self, Cursor, Leases, Source};
+use crate::backups::backup;
+use crate::client::connect::block_on;
+use crate::client::etcd::access::Access;
+use crate::client::etcd::source::{self, Cursor, Leases, Source};
 use crate::exit::Failure;
-use crate::output::counted;
-use crate::sink::Sink;
+use crate::io::output::counted;
+use crate::io::sink::Sink;
 
 /// The default of etcd's `--quota-backend-bytes`. With a larger database, etcd refuses writes.
 const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;

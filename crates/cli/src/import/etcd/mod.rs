@@ -18,13 +18,13 @@ use serde_json::json;
 use self::copy::KeyCopy;
 use self::parts::Parts;
 use self::target::Target;
-use super::features;
 use super::progress::progress_bar;
-use crate::connect::ConnectArgs;
-use crate::etcd::access::Access;
-use crate::etcd::source::{self, Cursor, Leases, Snapshot, Source};
+use crate::client::connect::ConnectArgs;
+use crate::client::etcd::access::Access;
+use crate::client::etcd::source::{self, Cursor, Leases, Snapshot, Source};
+use crate::client::features;
 use crate::exit::Failure;
-use crate::output::{self, counted};
+use crate::io::output::{self, counted};
 
 /// The result of an import.
 struct Imported {

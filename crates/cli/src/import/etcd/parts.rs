@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use raftmap_proto::v1::{EtcdEntry, EtcdLease};
 
-use crate::etcd::source::Leases;
+use crate::client::etcd::source::Leases;
 
 /// The size of a part, unless one entry is larger. Servers accept 4 MiB by default.
 const PART_BYTES: usize = 1 << 20;

@@ -7,12 +7,12 @@ use raftmap::text;
 use serde_json::{Map, Value};
 
 use super::error::{ForeignError, NOT_UTF8};
-use crate::export::marks;
 use crate::import::numbered_lines::NumberedLines;
-use crate::text::read_line;
+use crate::io::marks;
+use crate::io::text::read_line;
 
 /// The columns that a table can have. They are the fields of JSON lines.
-pub(in crate::import) const COLUMNS: [&str; 7] =
+pub(crate) const COLUMNS: [&str; 7] =
     ["key", "key_base64", "key_hex", "value", "value_base64", "value_hex", "expires_at_ms"];
 
 const SEPARATORS: [u8; 3] = [b'\t', b';', b','];
@@ -23,7 +23,7 @@ const TITLE_ROWS_MAX: usize = 10;
 const END_OF_FILE: &[u8] = b"end of the file that raftmap imports";
 
 /// How a table is laid out.
-pub(in crate::import) struct Table {
+pub(crate) struct Table {
     /// The lines above the first row: a title, empty rows, and the separator that Excel declares.
     skipped: usize,
     has_title: bool,
@@ -36,7 +36,7 @@ pub(in crate::import) struct Table {
 
 impl Table {
     /// Finds the row that names the columns.
-    pub(in crate::import) fn find(head: &[u8]) -> Result<Self, ForeignError> {
+    pub(crate) fn find(head: &[u8]) -> Result<Self, ForeignError> {
         let mut error = None;
         let mut has_title = false;
         for (skipped, line) in rows(head).take(TITLE_ROWS_MAX) {
@@ -57,7 +57,7 @@ impl Table {
     }
 
     /// Finds the first row of a tab-separated table. Without a header row, the columns are `key` and `value`.
-    pub(in crate::import) fn find_tabs(head: &[u8]) -> Self {
+    pub(crate) fn find_tabs(head: &[u8]) -> Self {
         let (skipped, first) = rows(head).next().unwrap_or_default();
         Self::find(head).ok().filter(|table| table.separator == b'\t').unwrap_or_else(|| Self {
             skipped,
@@ -70,7 +70,7 @@ impl Table {
     }
 
     /// Whether a row names the columns.
-    pub(in crate::import) fn has_header(&self) -> bool {
+    pub(crate) fn has_header(&self) -> bool {
         self.has_header
     }
 
@@ -148,7 +148,7 @@ impl Table {
 }
 
 /// The error for a row that has more than a key and a value.
-pub(in crate::import) fn third_column(number: u64) -> ForeignError {
+pub(crate) fn third_column(number: u64) -> ForeignError {
     let reason = "a third column: remove it, or use --format tsv if the tab before it belongs to the value";
     ForeignError::Line(number, reason.to_owned())
 }

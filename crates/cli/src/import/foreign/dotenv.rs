@@ -7,13 +7,13 @@ use serde_json::json;
 
 use super::error::{ForeignError, NOT_UTF8};
 use crate::import::numbered_lines::NumberedLines;
-use crate::text::read_line;
+use crate::io::text::read_line;
 
 /// What separates the words of a shell.
 const BLANKS: [char; 2] = [' ', '\t'];
 
 /// Whether a line assigns a value to a name.
-pub(in crate::import) fn is_assignment(line: &[u8]) -> bool {
+pub(crate) fn is_assignment(line: &[u8]) -> bool {
     std::str::from_utf8(line).is_ok_and(|line| assignment(line).is_some())
 }
 

@@ -6,7 +6,7 @@ pub(super) const NOT_UTF8: &str = "invalid text: save the file as UTF-8";
 
 /// Why a file cannot be converted.
 #[derive(Debug, thiserror::Error)]
-pub(in crate::import) enum ForeignError {
+pub(crate) enum ForeignError {
     #[error("{0}")]
     Io(#[from] io::Error),
     #[error("{0}")]
@@ -27,7 +27,7 @@ pub(in crate::import) enum ForeignError {
 
 impl ForeignError {
     /// Whether the message begins with the number of a line.
-    pub(in crate::import) fn has_line(&self) -> bool {
+    pub(crate) fn has_line(&self) -> bool {
         matches!(self, Self::Header(..) | Self::Line(..))
     }
 }

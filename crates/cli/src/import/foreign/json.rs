@@ -15,7 +15,7 @@ use crate::import::numbered_lines::NumberedLines;
 const OBJECT_BYTES_MAX: u64 = 96 << 20;
 
 /// The names of the fields of the first object in a text, which may be cut off.
-pub(in crate::import) fn names(text: &[u8]) -> Vec<String> {
+pub(crate) fn names(text: &[u8]) -> Vec<String> {
     let mut names = Vec::new();
     let _is_cut_off = Names(&mut names).deserialize(&mut serde_json::Deserializer::from_slice(text));
     names

@@ -16,7 +16,7 @@ use self::csv::Table;
 use self::error::ForeignError;
 use super::input_format::InputFormat;
 use super::numbered_lines::{NumberedLines, entry};
-use crate::text::read_line;
+use crate::io::text::read_line;
 
 /// How to convert a file.
 pub(super) struct Conversion<'a> {

@@ -6,7 +6,7 @@ use crc::{CRC_64_REDIS, Crc, Digest, Table};
 use raftmap_redis::dump::{DumpError, Item, Reader, is_dump};
 
 use super::error::ForeignError;
-use crate::import::redis_copy::RedisCopy;
+use crate::import::redis::redis_copy::RedisCopy;
 
 static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 /// Dumps with a lower header have no checksum.
@@ -43,7 +43,7 @@ impl<R: BufRead> BufRead for Summed<R> {
 ///
 /// Redis ignores what follows it, such as the mark that ends the output of `redis-cli --rdb -`. So does this, unless that
 /// has keys, which would be lost.
-pub(in crate::import) fn check(mut input: impl BufRead) -> Result<(), ForeignError> {
+pub(crate) fn check(mut input: impl BufRead) -> Result<(), ForeignError> {
     let has_checksum = input.fill_buf()? >= FIRST_WITH_CHECKSUM;
     let mut summed = Summed { input, checksum: CHECKSUM.digest() };
     Reader::new(&mut summed)
@@ -75,7 +75,7 @@ fn unreadable(error: DumpError) -> ForeignError {
     ForeignError::Unusable(error.to_string())
 }
 
-pub(in crate::import) fn convert(input: impl BufRead, copy: &mut RedisCopy) -> Result<(), ForeignError> {
+pub(crate) fn convert(input: impl BufRead, copy: &mut RedisCopy) -> Result<(), ForeignError> {
     for item in Reader::new(input).map_err(unreadable)? {
         match item.map_err(unreadable)? {
             Item::Functions => copy.left_out.libraries += 1,

@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use super::error::ForeignError;
 use crate::import::numbered_lines::{NumberedLines, entry};
-use crate::import::redis_copy::RedisCopy;
-use crate::text::read_line;
+use crate::import::redis::redis_copy::RedisCopy;
+use crate::io::text::read_line;
 
 /// Converts the output of `redis-cli --csv`, which has all elements of a response on one line.
 pub(super) fn convert_csv(
@@ -100,7 +100,7 @@ struct Dumped {
 
 /// Converts the output of redis-dump, which has a JSON object for each key.
 /// Times to live count from `written_at_ms`.
-pub(in crate::import) fn convert_dump(
+pub(crate) fn convert_dump(
     mut input: impl BufRead,
     written_at_ms: u64,
     copy: &mut RedisCopy,

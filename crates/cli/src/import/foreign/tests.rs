@@ -2,10 +2,10 @@ use raftmap_redis::{Kind, encode_collection};
 
 use super::redis::redis_fields;
 use super::*;
-use crate::import::features::{Features, Limits};
+use crate::client::features::{Features, Limits};
+use crate::import::input::source::Source;
 use crate::import::lines::{Format, Line, Lines};
-use crate::import::redis_copy::{Databases, RedisCopy};
-use crate::import::source::Source;
+use crate::import::redis::redis_copy::{Databases, RedisCopy};
 
 fn conversion(format: InputFormat, head: &[u8]) -> Conversion<'_> {
     Conversion { format, head, allows_empty_values: false }

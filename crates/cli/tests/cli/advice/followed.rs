@@ -170,7 +170,10 @@ fn a_backup_gets_more_time(kind: Kind) {
         return;
     }
     let [mut server] = Server::cluster(kind, "");
-    server.follow("--backup-minutes-max=120", include_str!("../../../../raftmap/src/front/backup.rs"));
+    server.follow(
+        "--backup-minutes-max=120",
+        include_str!("../../../../raftmap/src/front/own_api/streams/backup.rs"),
+    );
     server.run("put key value").text();
     server.run("backup --out=backup").text();
 }

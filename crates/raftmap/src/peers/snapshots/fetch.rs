@@ -9,7 +9,6 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::info;
 
 use super::FetchError;
-use super::copying::Progress;
 use super::install::{Install, InstallError, Plan};
 use super::pieces::Pieces;
 use crate::peers::dialer::{Backoff, dial};
@@ -19,6 +18,7 @@ use crate::peers::grpc::Rpc;
 use crate::peers::net::Net;
 use crate::peers::peer::Peer;
 use crate::peers::session::{HandshakeError, PeerConnection};
+use crate::peers::snapshot_state::copying::Progress;
 use crate::peers::stream_end::{Status, StreamError};
 use crate::peers::wire::{Denied, Frame, SnapshotFrame, SnapshotRequest};
 use crate::tls::renewal::Trust;

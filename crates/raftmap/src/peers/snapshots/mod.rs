@@ -15,15 +15,11 @@
 //! Snapshots are only copied between members with an open long-lived stream. If the replica has refused a peer, for
 //! example because of a wiped disk, that therefore applies here too.
 
-mod cache;
-mod copying;
 mod fetch;
 mod install;
-mod pacer;
 mod pieces;
 pub(super) mod rows;
 mod serve;
-mod source;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -31,13 +27,8 @@ use std::time::Duration;
 use raftmap_raft::{LogIndex, NodeId};
 use raftmap_state::{EngineError, SnapshotError, StateError};
 
-pub(super) use self::cache::SnapshotCache;
-pub use self::copying::CopyStatus;
-pub(super) use self::copying::CopyStatusSender;
 pub(super) use self::fetch::{Fetch, FetchTarget};
-pub(super) use self::pacer::Pacer;
 pub(super) use self::serve::serve;
-pub use self::source::{HeldSnapshot, SnapshotSource};
 
 /// Why fetching a snapshot failed. Its directory is removed.
 #[derive(Debug, thiserror::Error)]

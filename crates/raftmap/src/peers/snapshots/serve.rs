@@ -12,14 +12,14 @@ use tokio::task::{JoinError, spawn_blocking};
 use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
-use super::cache::Entry;
-use super::source::HeldSnapshot;
 use super::{pieces, rows, store_failure};
 use crate::peers::frames::{FrameReader, FrameWriter};
 use crate::peers::meters::SnapshotMeters;
 use crate::peers::net::Net;
 use crate::peers::peer::Peer;
 use crate::peers::session::PeerConnection;
+use crate::peers::snapshot_state::cache::Entry;
+use crate::peers::snapshot_state::source::HeldSnapshot;
 use crate::peers::stream_end::{CLOSE_TIMEOUT, Status, StreamError};
 use crate::peers::wire::{Denied, Frame, SnapshotFrame, SnapshotRequest};
 use crate::repair_wait::awaiting_one_repair;

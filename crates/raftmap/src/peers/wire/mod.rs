@@ -6,6 +6,7 @@
 pub(super) mod fields;
 mod formation;
 mod forward;
+pub(super) mod hello;
 pub(super) mod old_forms;
 mod snapshot;
 #[cfg(test)]
@@ -29,10 +30,10 @@ use raftmap_state::{LEVEL, LEVEL_FIRST, LEVEL_OF_IDENTITY};
 use self::fields::{
     REASON_BYTES_MAX, WireError, index, number, printable, term, u128_from_wire, u128_into_wire,
 };
+use self::hello::{Hello, Rival};
 pub(super) use self::snapshot::{Denied, SnapshotFrame, SnapshotRequest};
 use super::buffers;
 use super::events::Refusal;
-use super::hello::{Hello, Rival};
 
 /// Memory limit for the decoded lists of a frame, as a multiple of the maximum frame size. The shortest message needs
 /// about a hundred times its encoded size; those that servers send need two to three times.

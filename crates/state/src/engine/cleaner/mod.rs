@@ -7,7 +7,7 @@
 //! Each server cleans when it likes. Reads, snapshots and digests do not depend on that.
 
 mod plan;
-mod references;
+pub(super) mod references;
 mod schedule;
 mod thread;
 
@@ -17,11 +17,11 @@ use self::plan::{Limits, Tally};
 pub(super) use self::references::{StoredRows, StoredView, references};
 pub(super) use self::schedule::{Effort, Signs};
 pub(super) use self::thread::{Background, CleanerThread};
-use super::error::EngineError;
-use super::value_store::ValueStore;
 use super::values::record_bytes;
-use crate::address::Address;
+use super::values::store::ValueStore;
+use crate::error::EngineError;
 use crate::format::layout::{Kept, Owner, Use};
+use crate::model::address::Address;
 
 /// The most records that one pass copies. It holds their addresses in memory.
 const RECORDS_MAX: usize = 1 << 20;

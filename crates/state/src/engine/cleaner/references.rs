@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use crate::engine::Row;
-use crate::engine::error::EngineError;
-use crate::engine::value_store::ValuesView;
+use crate::engine::values::store::ValuesView;
+use crate::error::EngineError;
 use crate::format::layout::{self, Kept, Owner, Use};
 use crate::format::{DecodeError, table};
 

@@ -10,8 +10,8 @@ use rustix::time::{ClockId, clock_gettime};
 
 use super::schedule::{Effort, LastPass, Schedule, Signs};
 use super::{Cleanable, Pass, Swept, Usage};
-use crate::engine::error::EngineError;
 use crate::engine::priority::give_way;
+use crate::error::EngineError;
 
 /// How often the thread looks for work.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::address::Address;
+use crate::model::address::Address;
 
 /// Further records are noted once there is room, when they are read again.
 const RECORDS_MAX: usize = 1 << 16;

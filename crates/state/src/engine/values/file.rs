@@ -10,8 +10,8 @@ use super::folder::Folder;
 use super::index::{Index, ReadAt};
 use super::name::Name;
 use super::record::{self, HEADER_BYTES, record_bytes};
-use crate::address::Address;
-use crate::engine::error::{Cause, EngineError, FileError};
+use crate::error::engine::{Cause, EngineError, FileError};
+use crate::model::address::Address;
 
 #[derive(Debug)]
 pub(in crate::engine) struct ValueFile {

@@ -11,11 +11,11 @@ use super::file::ValueFile;
 use super::folder::Folder;
 use super::misses;
 use super::name::Name;
+use super::read_memory::reserve_for_read;
 use super::record::{self, HEADER_BYTES, record_bytes};
-use crate::address::Address;
-use crate::engine::error::{Cause, EngineError, FileError};
-use crate::engine::read_memory::reserve_for_read;
+use crate::error::engine::{Cause, EngineError, FileError};
 use crate::format::layout::ROW_HEADER_BYTES_MAX;
+use crate::model::address::Address;
 
 /// Files in the order of their addresses. They stay on disk as long as this exists.
 #[derive(Debug)]

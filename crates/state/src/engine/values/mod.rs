@@ -18,9 +18,12 @@ mod memory_folder;
 mod misses;
 mod name;
 mod pack;
+pub(super) mod read_ahead;
+pub(super) mod read_memory;
 mod real_folder;
 mod record;
 mod recovery;
+pub(super) mod store;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -34,8 +37,8 @@ pub(super) use self::memory_folder::{MemoryFolder, Power};
 pub use self::misses::without_waiting;
 pub(super) use self::real_folder::RealFolder;
 pub(super) use self::record::record_bytes;
-use super::error::{Cause, EngineError};
-use crate::address::Address;
+use crate::error::engine::{Cause, EngineError};
+use crate::model::address::Address;
 
 /// New records are written when they take this much memory, in bytes.
 const UNWRITTEN_BYTES_MAX: u64 = 512 << 10;

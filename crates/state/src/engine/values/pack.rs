@@ -7,8 +7,8 @@ use super::file::ValueFile;
 use super::file_set::FileSet;
 use super::index::Index;
 use super::name::Name;
-use crate::address::Address;
-use crate::engine::error::EngineError;
+use crate::error::EngineError;
+use crate::model::address::Address;
 
 /// How much is written at once, in bytes.
 const PIECE_BYTES: usize = 256 << 10;

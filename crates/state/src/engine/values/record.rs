@@ -11,7 +11,7 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::address::Address;
+use crate::model::address::Address;
 
 pub(super) const HEADER_BYTES: usize = 12;
 

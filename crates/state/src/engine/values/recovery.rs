@@ -8,7 +8,7 @@ use std::sync::Arc;
 use super::file::ValueFile;
 use super::folder::Folder;
 use super::name::Name;
-use crate::engine::error::EngineError;
+use crate::error::EngineError;
 
 /// Opens the files, in the order of their addresses. No row refers to an address from `end` on, and the records there
 /// may be incomplete, so they are cut off.

@@ -5,7 +5,7 @@ use raftmap_raft::LogIndex;
 
 use super::put_signed;
 use crate::format::{DecodeError, Decoder, put_list, put_varint};
-use crate::versioned::{Answer, Outcome, Rejection, TxnOutcome};
+use crate::model::versioned::answer::{Answer, Outcome, Rejection, TxnOutcome};
 
 const DONE: u8 = 0;
 const TXN: u8 = 1;

@@ -7,8 +7,8 @@ use crate::format::table::{
     CHANGES, CURRENT, DELETED, DELETIONS, HISTORY, LEASED_KEYS, LEASES, NAMES, SWEEPS, big_endian, check_end,
     key,
 };
-use crate::key_range::KeyRange;
-use crate::versioned::Position;
+use crate::model::key_range::KeyRange;
+use crate::model::versioned::version::Position;
 
 pub(crate) fn current(client_key: &[u8]) -> Bytes {
     key(CURRENT, &[client_key])

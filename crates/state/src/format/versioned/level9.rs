@@ -5,7 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::position::{put_optional, put_position};
 use super::put_signed;
 use crate::format::{DecodeError, Decoder, VARINT_BYTES_MAX, put_bytes, put_varint};
-use crate::versioned::{Position, Value, Version};
+use crate::model::versioned::version::{Position, Value, Version};
 
 /// A row of the table of changes.
 #[derive(Clone, Debug, PartialEq, Eq)]

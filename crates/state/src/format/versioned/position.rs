@@ -4,7 +4,7 @@ use bytes::{BufMut, Bytes};
 
 use super::put_signed;
 use crate::format::{DecodeError, Decoder, VARINT_BYTES_MAX, put_varint};
-use crate::versioned::Position;
+use crate::model::versioned::version::Position;
 
 impl Position {
     pub(crate) const BYTES_MAX: usize = 2 * VARINT_BYTES_MAX;

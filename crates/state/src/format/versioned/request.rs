@@ -4,10 +4,11 @@ use bytes::{BufMut, BytesMut};
 
 use super::put_signed;
 use crate::format::{DecodeError, Decoder, put_bytes, put_list, put_varint};
-use crate::key_range::KeyRange;
-use crate::versioned::{
-    Compare, Import, KeyValue, Keys, NESTING_MAX, Operand, Operation, Put, Relation, Request, Txn, Write,
+use crate::model::key_range::KeyRange;
+use crate::model::versioned::request::{
+    Compare, Import, Keys, NESTING_MAX, Operand, Operation, Put, Relation, Request, Txn, Write,
 };
+use crate::model::versioned::version::KeyValue;
 
 const TXN: u8 = 1;
 const COMPACT: u8 = 2;

@@ -8,7 +8,9 @@ use super::version::Holder;
 use super::{key, put_signed};
 use crate::format::table::VersionedTable;
 use crate::format::{DecodeError, Decoder, VARINT_BYTES_MAX, put_varint};
-use crate::versioned::{Counters, LeaseRow, Position, Sweep, Version};
+use crate::model::versioned::counters::Counters;
+use crate::model::versioned::lease::LeaseRow;
+use crate::model::versioned::version::{Position, Sweep, Version};
 
 impl Sweep {
     pub(crate) fn bytes_max(&self) -> usize {

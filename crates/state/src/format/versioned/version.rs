@@ -5,11 +5,13 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::level9::decode_old_version;
 use super::position::put_position;
 use super::put_signed;
-use crate::address::Address;
 use crate::format::table::{CURRENT, DELETED, HISTORY};
 use crate::format::{DecodeError, Decoder, VARINT_BYTES_MAX, put_bytes, put_varint};
-use crate::key_range::KeyRange;
-use crate::versioned::{Bulk, Change, Effect, FILED_BYTES_MIN, Position, SHORTCUTS_MAX, Value, Version};
+use crate::model::address::Address;
+use crate::model::key_range::KeyRange;
+use crate::model::versioned::version::{
+    Bulk, Change, Effect, FILED_BYTES_MIN, Position, SHORTCUTS_MAX, Value, Version,
+};
 
 /// The first byte of a version. One of feature level 9 starts with a revision, which is never 0.
 const VERSION_TAG: u8 = 0;

@@ -11,9 +11,9 @@ use raftmap_etcd_proto::etcdserverpb::alarm_request::AlarmAction;
 use raftmap_etcd_proto::etcdserverpb::{AlarmRequest, AlarmType};
 
 use super::error::Error;
-use crate::etcd::access::Access;
-use crate::etcd::connection::Connection;
-use crate::etcd::source::Source;
+use crate::client::etcd::access::Access;
+use crate::client::etcd::connection::Connection;
+use crate::client::etcd::source::Source;
 
 /// The member that the alarm names. etcd accepts any ID, and this one tells the alarm apart from etcd's own.
 const MEMBER_ID: u64 = u64::from_be_bytes(*b"\0raftmap");

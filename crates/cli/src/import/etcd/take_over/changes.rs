@@ -14,9 +14,9 @@ use raftmap_etcd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchRe
 use raftmap_etcd_proto::mvccpb::{Event, KeyValue};
 
 use super::error::Error;
-use crate::etcd::access::Access;
-use crate::etcd::connection::Connection;
-use crate::etcd::source::ALL_KEYS;
+use crate::client::etcd::access::Access;
+use crate::client::etcd::connection::Connection;
+use crate::client::etcd::source::ALL_KEYS;
 
 /// How long to wait for a change that is known to exist, before the watch counts as broken.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);

@@ -2,8 +2,8 @@
 
 use connectrpc::ConnectError;
 
-use crate::etcd::access::Access;
-use crate::etcd::source;
+use crate::client::etcd::access::Access;
+use crate::client::etcd::source;
 use crate::exit::Failure;
 
 pub(super) enum Error {

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::etcd::source::Leases;
+use crate::client::etcd::source::Leases;
 
 /// The time to live of a lease until it gets its own.
 const HELD_SECONDS: u64 = 24 * 3600;

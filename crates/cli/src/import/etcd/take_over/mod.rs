@@ -26,10 +26,10 @@ use self::error::Error;
 use self::mirror::{Differences, Mirror};
 use super::copy::Sizes;
 use super::target::Target;
-use crate::etcd::access::Access;
-use crate::etcd::source::{self, Source};
+use crate::client::etcd::access::Access;
+use crate::client::etcd::source::{self, Source};
 use crate::exit::Failure;
-use crate::output::{self, counted};
+use crate::io::output::{self, counted};
 
 /// How often to start the copy, if changes are lost.
 const COPIES_MAX: u32 = 5;

@@ -8,8 +8,8 @@ use futures::future::try_join_all;
 use raftmap_etcd_proto::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest};
 use raftmap_etcd_proto::mvccpb::KeyValue;
 
-use crate::etcd::connection::Connection;
-use crate::etcd::source::{ALL_KEYS, Leases, Source};
+use crate::client::etcd::connection::Connection;
+use crate::client::etcd::source::{ALL_KEYS, Leases, Source};
 
 /// How many keys or leases to look up at a time.
 pub(super) const IN_FLIGHT: usize = 64;

@@ -1,0 +1,117 @@
+//! A backup as a state machine in a temporary folder.
+
+use std::env;
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+
+use bytes::Bytes;
+use raftmap::backup::BackupSummary;
+use raftmap_redis::dump::SavedHash;
+use raftmap_state::{
+    DiskEngine, DiskOptions, KeyRange, MapName, Reader, Record, Scan, ScanCursor, StateMachine,
+};
+use tempfile::TempDir;
+
+use crate::backups::backup_file::BackupFile;
+use crate::backups::cluster_label::ClusterLabel;
+use crate::exit::Failure;
+
+const FOLDER_PREFIX: &str = "raftmap-revert-";
+
+pub(super) struct Loaded {
+    pub(super) summary: BackupSummary,
+    reader: Reader<DiskEngine>,
+    _machine: StateMachine<DiskEngine>,
+    _folder: (TempDir, File),
+}
+
+pub(super) fn unusable_copy(error: impl Display) -> Failure {
+    let folder = env::temp_dir();
+    Failure::Failed(format!(
+        "cannot use a temporary file in {}: {error}; TMPDIR sets the folder",
+        folder.display()
+    ))
+}
+
+/// The range of one key.
+pub(super) fn only(start: Bytes) -> KeyRange {
+    KeyRange { end: [&start[..], &[0]].concat().into(), start }
+}
+
+impl Loaded {
+    pub(super) fn of(file: &BackupFile) -> Result<Self, Failure> {
+        let folder = locked_folder().map_err(unusable_copy)?;
+        let fresh = DiskEngine::fresh(&folder.0.path().join("state"), DiskOptions::default())
+            .map_err(unusable_copy)?;
+        let (summary, install) = file.read(fresh.ingest().map_err(unusable_copy)?)?;
+        let machine = install.finish().map_err(unusable_copy)?;
+        Ok(Self { summary, reader: machine.reader(), _machine: machine, _folder: folder })
+    }
+
+    /// Returns hashes up to this size as one value, so that many fit into a request.
+    pub(super) fn join_hashes_up_to(&mut self, value_bytes_max: usize) {
+        self.reader = self.reader.clone().with_value_limit(value_bytes_max);
+    }
+
+    pub(super) fn cluster(&self) -> ClusterLabel {
+        ClusterLabel::of_backup(&self.summary.header, self.reader.records().cluster_identity())
+    }
+
+    pub(super) fn maps(&self) -> Result<Vec<MapName>, Failure> {
+        self.reader.maps().map_err(unusable_copy)
+    }
+
+    /// The keys of a range, each followed by its elements.
+    pub(super) fn scan(
+        &self,
+        map: &MapName,
+        KeyRange { start, end }: KeyRange,
+    ) -> Result<ScanCursor, Failure> {
+        self.reader.scan_with_elements(map, &Scan { start, end, ..Scan::default() }).map_err(unusable_copy)
+    }
+
+    /// A key that the backup has, and the scan of its elements.
+    pub(super) fn get(&self, map: &MapName, key: &Bytes) -> Result<(Record, ScanCursor), Failure> {
+        let mut cursor = self.scan(map, only(key.clone()))?;
+        // A page has at least one record.
+        let found = cursor.next_page(0).map_err(unusable_copy)?.records.pop();
+        Ok((found.ok_or_else(|| unusable_copy("a key is missing"))?, cursor))
+    }
+
+    pub(super) fn hash(
+        &self,
+        map: &MapName,
+        key: &Record,
+        later: Option<&Record>,
+        now_ms: u64,
+    ) -> Result<Option<SavedHash>, Failure> {
+        SavedHash::of(&self.reader, map, key, later, now_ms).map_err(unusable_copy)
+    }
+
+    /// The lease of a key of the map `etcd`; 0 if it has none.
+    pub(super) fn lease_of(&self, key: &Bytes) -> Result<i64, Failure> {
+        let view = self.reader.open_versioned_view().map_err(unusable_copy)?.without_values();
+        Ok(view.get(key, view.end()).map_err(unusable_copy)?.map_or(0, |found| found.lease))
+    }
+}
+
+/// Creates a folder, and deletes those of runs that were killed: these have no lock.
+fn locked_folder() -> io::Result<(TempDir, File)> {
+    for entry in fs::read_dir(env::temp_dir())?.flatten() {
+        let is_ours = entry.file_name().to_string_lossy().starts_with(FOLDER_PREFIX);
+        // A run locks its folder before it creates the state.
+        let is_used = is_ours && entry.path().join("state").exists();
+        if is_used && File::open(entry.path()).is_ok_and(|folder| folder.try_lock().is_ok()) {
+            let _of_another_user = fs::remove_dir_all(entry.path());
+        }
+    }
+    let folder = tempfile::Builder::new()
+        .prefix(FOLDER_PREFIX)
+        .permissions(fs::Permissions::from_mode(0o700))
+        .tempdir()?;
+    let lock = File::open(folder.path())?;
+    lock.lock()?;
+    Ok((folder, lock))
+}

@@ -1,0 +1,8 @@
+//! Imports from Redis.
+//!
+//! `running_redis` lists the keys of a server, and `redis_values` reads each one. `redis_copy` writes keys as JSON
+//! lines, whether they come from a server or from a file.
+
+pub(super) mod redis_copy;
+mod redis_values;
+pub(super) mod running_redis;

@@ -1,0 +1,163 @@
+//! Keys and values in arguments and output.
+
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+use bytes::Bytes;
+use clap::Args;
+use data_encoding::{BASE64, DecodeError, HEXLOWER, HEXLOWER_PERMISSIVE};
+use raftmap_client::Entry;
+use serde_json::{Map, Value, json};
+
+use crate::exit::Failure;
+
+const DIGITS: &[u8; 16] = b"0123456789abcdef";
+
+/// The encoding of keys and values on the command line and in the output. By default, they are not encoded.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct Encoding {
+    /// Read and print keys and values in hexadecimal
+    #[arg(long, conflicts_with = "base64")]
+    hex: bool,
+
+    /// Read and print keys and values in base64
+    #[arg(long)]
+    base64: bool,
+}
+
+impl Encoding {
+    /// Whether keys and values are not encoded.
+    pub(crate) fn is_plain(self) -> bool {
+        !self.hex && !self.base64
+    }
+
+    /// Decodes an argument; `what` is its name in error messages.
+    pub(crate) fn decode(self, what: &str, argument: &OsStr) -> Result<Bytes, Failure> {
+        let bytes = argument.as_bytes();
+        let malformed = |form: &str, error: DecodeError| {
+            Failure::Usage(format!("{what} {}: is not {form}: {error}", argument.display()))
+        };
+        if self.hex {
+            let decoded = HEXLOWER_PERMISSIVE.decode(bytes);
+            return decoded.map(Bytes::from).map_err(|error| malformed("hexadecimal", error));
+        }
+        if self.base64 {
+            return BASE64.decode(bytes).map(Bytes::from).map_err(|error| malformed("base64", error));
+        }
+        Ok(Bytes::copy_from_slice(bytes))
+    }
+
+    /// Encodes bytes for output. Without an encoding, they stay exactly the same.
+    pub(crate) fn encode(self, bytes: &Bytes) -> Bytes {
+        match (self.hex, self.base64) {
+            (true, _) => HEXLOWER.encode(bytes).into(),
+            (_, true) => BASE64.encode(bytes).into(),
+            _ => bytes.clone(),
+        }
+    }
+
+    /// Formats bytes for people, always on one line. Control characters and invalid UTF-8 are escaped.
+    pub(crate) fn show(self, bytes: &Bytes) -> String {
+        if self.hex || self.base64 {
+            return String::from_utf8_lossy(&self.encode(bytes)).into_owned();
+        }
+        let mut shown = String::with_capacity(bytes.len());
+        for chunk in bytes.utf8_chunks() {
+            let mut rest = chunk.valid();
+            while let Some(index) = rest.find(|character: char| character == '\\' || character.is_control()) {
+                let (plain, escaped) = rest.split_at(index);
+                shown.push_str(plain);
+                let mut characters = escaped.chars();
+                shown.extend(characters.next().into_iter().flat_map(char::escape_default));
+                rest = characters.as_str();
+            }
+            shown.push_str(rest);
+            for byte in chunk.invalid() {
+                shown.push_str("\\x");
+                shown.extend([byte >> 4, byte & 15].map(|digit| char::from(DIGITS[usize::from(digit)])));
+            }
+        }
+        shown
+    }
+
+    /// Adds bytes to a JSON object: as `name` if they are valid UTF-8, otherwise as `name_base64`. If an encoding was
+    /// requested, as `name_hex` or `name_base64`. `raftmap import` reads all of these.
+    pub(crate) fn add(self, object: &mut Map<String, Value>, name: &str, bytes: &Bytes) {
+        let (name, text) = match (self.hex, self.base64, std::str::from_utf8(bytes)) {
+            (true, ..) => (format!("{name}_hex"), HEXLOWER.encode(bytes)),
+            (false, false, Ok(text)) => (name.to_owned(), text.to_owned()),
+            _ => (format!("{name}_base64"), BASE64.encode(bytes)),
+        };
+        object.insert(name, Value::String(text));
+    }
+
+    /// The name of a column in which all keys or all values have this encoding.
+    pub(crate) fn name(self, name: &str) -> String {
+        let suffix = match (self.hex, self.base64) {
+            (true, _) => "_hex",
+            (_, true) => "_base64",
+            _ => "",
+        };
+        format!("{name}{suffix}")
+    }
+
+    /// Formats an entry as JSON. `with_value` is false if the value was not requested.
+    pub(crate) fn entry(self, entry: &Entry, with_value: bool) -> Value {
+        let mut object = Map::new();
+        self.add(&mut object, "key", &entry.key);
+        if with_value {
+            self.add(&mut object, "value", &entry.value);
+        }
+        object.insert("revision".to_owned(), json!(entry.revision));
+        if let Some(expires_at_ms) = entry.expires_at_ms {
+            object.insert("expires_at_ms".to_owned(), json!(expires_at_ms));
+        }
+        Value::Object(object)
+    }
+
+    /// Formats an entry as JSON; `null` if there is none.
+    pub(crate) fn entry_or_null(self, entry: Option<&Entry>) -> Value {
+        entry.map_or(Value::Null, |entry| self.entry(entry, true))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const PLAIN: Encoding = Encoding { hex: false, base64: false };
+    const IN_HEX: Encoding = Encoding { hex: true, base64: false };
+    const IN_BASE64: Encoding = Encoding { hex: false, base64: true };
+
+    #[test]
+    fn arguments_are_decoded_in_every_encoding() {
+        let argument = OsStr::from_bytes(b"a\xff");
+        assert_eq!(PLAIN.decode("KEY", argument).unwrap(), &b"a\xff"[..]);
+        assert_eq!(IN_HEX.decode("KEY", OsStr::new("61Ff")).unwrap(), &b"a\xff"[..]);
+        assert_eq!(IN_BASE64.decode("KEY", OsStr::new("Yf8=")).unwrap(), &b"a\xff"[..]);
+        for (encoding, text) in [(IN_HEX, "6"), (IN_HEX, "6g"), (IN_BASE64, "Yf8")] {
+            let error = encoding.decode("KEY", OsStr::new(text)).unwrap_err();
+            assert!(matches!(&error, Failure::Usage(message) if message.starts_with("KEY ")), "{error}");
+        }
+    }
+
+    #[test]
+    fn shown_bytes_stay_on_one_line_and_keep_all_information() {
+        let shown = |bytes: &'static [u8]| PLAIN.show(&Bytes::from_static(bytes));
+        assert_eq!(shown("größe ☃".as_bytes()), "größe ☃");
+        assert_eq!(shown(b"a\tb\nc\\d\x1b\xff"), r"a\tb\nc\\d\u{1b}\xff");
+    }
+
+    #[test]
+    fn json_field_names_mark_encoded_values() {
+        let object = |encoding: Encoding, bytes: &'static [u8]| {
+            let mut object = Map::new();
+            encoding.add(&mut object, "key", &Bytes::from_static(bytes));
+            Value::Object(object).to_string()
+        };
+        assert_eq!(object(PLAIN, b"a"), r#"{"key":"a"}"#);
+        assert_eq!(object(PLAIN, b"\xff"), r#"{"key_base64":"/w=="}"#);
+        assert_eq!(object(IN_HEX, b"a"), r#"{"key_hex":"61"}"#);
+        assert_eq!(object(IN_BASE64, b"a"), r#"{"key_base64":"YQ=="}"#);
+    }
+}

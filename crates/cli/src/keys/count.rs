@@ -1,0 +1,60 @@
+//! `raftmap count`.
+
+use clap::Args;
+use serde_json::json;
+
+use super::get::Freshness;
+use super::scan::RangeArgs;
+use crate::client::request::{Connection, Request};
+use crate::exit::{self, Failure};
+use crate::io::encoding::Encoding;
+use crate::io::output;
+
+const EXAMPLES: &str = "\
+Examples:
+    raftmap count
+    raftmap count user:";
+
+/// Count the keys of a range
+///
+/// The server reads all of them, at one revision.
+#[derive(Args)]
+#[command(after_help = exit::codes_and(EXAMPLES))]
+pub(crate) struct Count {
+    #[command(flatten)]
+    range: RangeArgs,
+
+    #[command(flatten)]
+    encoding: Encoding,
+
+    #[command(flatten)]
+    freshness: Freshness,
+
+    /// Print the result as JSON
+    #[arg(long)]
+    json: bool,
+}
+
+impl Request for Count {
+    const WRITES: bool = false;
+
+    async fn send(self, to: &Connection) -> Result<(), Failure> {
+        let range = self.range.range(self.encoding)?;
+        let mut scan = range.scan(to.client().await?).keys_only().min_revision(self.freshness.min_revision);
+        if self.freshness.stale {
+            scan = scan.stale();
+        }
+        let mut pages = scan.await.map_err(Failure::of_read)?;
+        let (mut keys, mut revision) = (0, 0);
+        while let Some(page) = pages.next_page().await.map_err(Failure::of_read)? {
+            (keys, revision) = (keys + page.entries.len(), page.revision);
+        }
+        if keys == 0 {
+            to.note_if_map_is_empty().await?;
+        }
+        match self.json {
+            true => output::json(&json!({ "keys": keys, "revision": revision })),
+            false => output::line(&keys.to_string()),
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Identifies callers as replicated users, and finds their rights.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::num::NonZeroUsize;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use futures::future::BoxFuture;
+use raftmap::api::{Call, Code, Failure, FailureOutcome, by_deadline};
+use raftmap::front::{Authentication, Directory, Login, UserSource};
+use raftmap::state::Records;
+use raftmap::users::Rights;
+use raftmap::{Node, ReadAndWrite};
+use raftmap_raft::LogIndex;
+use rustls::pki_types::CertificateDer;
+use tokio::sync::Semaphore;
+
+use super::accounts::{Accounts, TOKEN_KEY};
+use super::tokens::Tokens;
+use crate::certificate;
+use crate::error::{self, Error};
+
+/// How replicated users log in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LoginSettings {
+    /// Whether the common name of a client's certificate is its user.
+    pub(crate) by_certificate: bool,
+    pub(crate) token_ttl: Duration,
+    pub(crate) extends_tokens: bool,
+    pub(crate) bcrypt_cost: u32,
+}
+
+pub(crate) struct ReplicatedUsers {
+    node: Node,
+    pub(crate) settings: LoginSettings,
+    tokens: Tokens,
+    everything: Arc<Rights>,
+    known: Mutex<Known>,
+    /// Limits the threads that hash passwords, so that logins cannot take all cores.
+    hashing: Arc<Semaphore>,
+}
+
+/// The rights that were needed since the users last changed.
+#[derive(Default)]
+struct Known {
+    version: LogIndex,
+    roles: HashMap<String, Rights>,
+    /// With the generations of their passwords.
+    users: HashMap<String, (u64, Arc<Rights>)>,
+}
+
+impl ReplicatedUsers {
+    pub(crate) fn new(node: Node, settings: LoginSettings, cores: NonZeroUsize) -> Self {
+        Self {
+            node,
+            settings,
+            tokens: Tokens::new(settings.token_ttl, settings.extends_tokens),
+            everything: Arc::new(Rights::everything()),
+            known: Mutex::default(),
+            hashing: Arc::new(Semaphore::new(cores.get().div_ceil(2))),
+        }
+    }
+
+    /// Runs slow work on a password, when it is its turn.
+    pub(crate) async fn hash<T: Send + 'static>(
+        &self,
+        deadline: Instant,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let turn = async { Ok(Arc::clone(&self.hashing).acquire_owned().await) };
+        let turn = by_deadline(deadline, FailureOutcome::NotApplied, turn).await?;
+        let done = tokio::task::spawn_blocking(move || (work(), turn).0);
+        done.await.map_err(|_| error::STOPPED)
+    }
+
+    fn user(&self, records: &Records, name: &str) -> Option<(u64, Arc<Rights>)> {
+        let (accounts, version) = (Accounts(records), records.version(Records::USERS));
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.version != version {
+            *known = Known { version, ..Known::default() };
+        }
+        if !known.users.contains_key(name) {
+            let (account, mut rights) = (accounts.user(name).ok()?, Rights::none());
+            for role in account.user.roles {
+                rights.add(known.roles.entry(role).or_insert_with_key(|role| accounts.rights_of(role)));
+            }
+            known.users.insert(name.to_owned(), (account.password_generation, Arc::new(rights)));
+        }
+        known.users.get(name).cloned()
+    }
+}
+
+fn invalid_token() -> Failure {
+    Failure::not_applied(Code::Unauthenticated, "the token is invalid or has expired: log in again")
+}
+
+impl Directory for ReplicatedUsers {
+    fn source(&self) -> Option<UserSource> {
+        Some(UserSource::Log)
+    }
+
+    fn of_connection(&self, chain: Option<&[CertificateDer<'_>]>) -> Authentication {
+        let chain = chain.filter(|_| self.settings.by_certificate);
+        match chain.and_then(|chain| certificate::common_name(chain.first()?)) {
+            Some(name) => Authentication::Login(Login { name, password_generation: None }),
+            None => Authentication::Anonymous,
+        }
+    }
+
+    fn of_token(&self, token: &str) -> Result<Option<Authentication>, Failure> {
+        let records = self.node.records();
+        if !Accounts(&records).is_enabled() {
+            return Ok(None);
+        }
+        let now_ms = self.node.cluster_clock().now_ms();
+        let login = records.get(TOKEN_KEY).and_then(|key| self.tokens.check(key, token, now_ms));
+        login.map(|login| Some(Authentication::Login(login))).ok_or_else(invalid_token)
+    }
+
+    fn rights(&self, caller: &Authentication) -> Result<Arc<Rights>, Failure> {
+        let records = self.node.records();
+        if !Accounts(&records).is_enabled() {
+            return Ok(Arc::clone(&self.everything));
+        }
+        let Authentication::Login(Login { name, password_generation }) = caller else {
+            let reason = "authentication is enabled: log in, or present the certificate of a user";
+            return Err(Failure::not_applied(Code::Unauthenticated, reason).in_field(error::USER_FIELD));
+        };
+        match (self.user(&records, name), password_generation) {
+            (Some((_, rights)), None) => Ok(rights),
+            (Some((generation, rights)), Some(of_token)) if generation == *of_token => Ok(rights),
+            (None, None) => Ok(Arc::new(Rights::none())),
+            (_, Some(_)) => Err(invalid_token()),
+        }
+    }
+
+    fn admin_requirement(&self, _: &Authentication) -> String {
+        "an operator certificate, here that of a user with the role root".to_owned()
+    }
+
+    fn catch_up(&self, call: Call) -> BoxFuture<'_, bool> {
+        let is_ready = *self.node.readiness().borrow();
+        Box::pin(async move { is_ready && self.node.confirm_read(call).await.is_ok() })
+    }
+}
+
+impl fmt::Debug for ReplicatedUsers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ReplicatedUsers")
+    }
+}

@@ -1,0 +1,375 @@
+//! Restricts each caller to what its rights allow. All requests of the client port reach the node through this module.
+//!
+//! A request may wait for a minute, for a revision or a leader. Its rights are therefore checked twice: before it runs,
+//! and before its response returns any values.
+
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use raftmap_proto::v1;
+use raftmap_raft::LogIndex;
+use raftmap_state::validate::RequestLimits;
+use raftmap_state::versioned::Import;
+use raftmap_state::{
+    Answer, Get, GetAnswer, LEVEL_FIRST, LEVEL_OF_RANDOM_SESSIONS, MapName, Operation, Refusal,
+    SessionOpened, SessionTag, WriteRequest,
+};
+use tracing::debug;
+
+use crate::api::{
+    Backup, Call, Checked, Code, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange,
+    ReadAndWrite, ReadOptions, ScanInput, ScanPages, WatchInput, WatchPages, WriteInput, random_session_id,
+};
+use crate::front::port::callers::access::Caller;
+use crate::front::port::client_text::loggable;
+use crate::front::port::meters::Kind;
+use crate::users::Rights;
+
+/// How long requests for sessions wait for the feature level of a new cluster to rise, counted from the first such
+/// request. The level rises quickly, unless one of the servers was never started.
+const NEW_CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
+const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// A node that is only accessible with the rights of a caller.
+pub(crate) struct ProtectedNode<N> {
+    node: Arc<N>,
+    /// When a user first opened a session.
+    first_session: OnceLock<Instant>,
+}
+
+/// The caller of a request, and its rights when the request arrived.
+#[derive(Clone, Copy)]
+pub(crate) struct CallerRights<'a> {
+    pub(crate) caller: &'a Caller,
+    pub(crate) rights: &'a Rights,
+}
+
+/// The node, restricted to the rights of one caller.
+pub(crate) struct AuthorizedNode<'a, N> {
+    node: &'a Arc<N>,
+    first_session: &'a OnceLock<Instant>,
+    caller_rights: CallerRights<'a>,
+}
+
+impl<N: ReadAndWrite> ProtectedNode<N> {
+    pub(crate) fn new(node: Arc<N>) -> Self {
+        Self { node, first_session: OnceLock::new() }
+    }
+
+    pub(crate) fn authorize<'a>(&'a self, caller_rights: CallerRights<'a>) -> AuthorizedNode<'a, N> {
+        AuthorizedNode { node: &self.node, first_session: &self.first_session, caller_rights }
+    }
+
+    pub(crate) fn limits(&self) -> &RequestLimits {
+        self.node.limits()
+    }
+
+    /// See [`ReadAndWrite::crowding_views`].
+    pub(crate) fn crowding_views(&self) -> Option<Instant> {
+        self.node.crowding_views()
+    }
+
+    /// See [`ReadAndWrite::members_index`].
+    pub(crate) fn members_index(&self) -> impl Fn() -> u64 + Send + use<N> {
+        let node = Arc::clone(&self.node);
+        move || node.members_index()
+    }
+
+    /// Submits a transaction that passed [`AuthorizedNode::check_write`] and may wait until its conditions hold.
+    pub(crate) async fn submit_waiting(
+        &self,
+        write: Checked<WriteInput>,
+        wait: Duration,
+    ) -> Result<Answer, Failure> {
+        self.node.submit_waiting(write, wait).await
+    }
+
+    /// Submits writes that passed [`AuthorizedNode::check_write`].
+    pub(crate) fn submit_writes<F>(&self, writes: Vec<(Checked<WriteInput>, F)>)
+    where
+        F: FnOnce(Result<Answer, Failure>) + Send + 'static,
+    {
+        self.node.submit_writes(writes);
+    }
+}
+
+/// The keys whose values the response to a write returns. Its caller must still be allowed to read them then.
+pub(crate) struct ReturnedKeys {
+    map: MapName,
+    keys: Get,
+}
+
+/// Returns the response only if the caller may still read the values in it.
+pub(crate) fn filter_response(
+    answer: Answer,
+    caller: &Caller,
+    returned: Option<&ReturnedKeys>,
+) -> Result<Answer, Failure> {
+    let Some(ReturnedKeys { map, keys }) = returned else { return Ok(answer) };
+    match caller.rights().and_then(|rights| rights.in_map(map).check_get(keys)) {
+        Ok(()) => Ok(answer),
+        Err(failure) => {
+            let reason = format!("the write was applied, but its response is withheld: {}", failure.reason);
+            Err(Failure { outcome: FailureOutcome::Unknown, reason, ..failure })
+        }
+    }
+}
+
+/// The keys whose values the response to a write reveals.
+fn returned_keys(request: &WriteRequest) -> Vec<Bytes> {
+    match request {
+        WriteRequest::Put(put) if put.return_previous => {
+            put.entries.iter().map(|entry| entry.key.clone()).collect()
+        }
+        WriteRequest::Delete(delete) if delete.return_previous => delete.keys.clone(),
+        WriteRequest::Put(_)
+        | WriteRequest::Delete(_)
+        | WriteRequest::DropMap
+        | WriteRequest::Versioned(_) => Vec::new(),
+        WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
+            let conditions = txn.conditions.iter().map(|condition| &condition.key);
+            let operations = txn.then.iter().chain(&txn.otherwise).map(Operation::key);
+            conditions.chain(operations).cloned().collect()
+        }
+    }
+}
+
+/// Logs which keys the caller wants to change. Each key gets its own line, since a request may contain thousands.
+fn log_changes(caller: &Caller, write: &Checked<WriteInput>) {
+    let (map, input) = (write.map(), write.input());
+    let log = |kind: Kind, key: &Bytes| {
+        let request_id = &input.call.request_id;
+        debug!(
+            call = kind.name(),
+            request_id = loggable(request_id),
+            %caller,
+            %map,
+            key = %key.escape_ascii(),
+            "write requested"
+        );
+    };
+    match &input.request {
+        WriteRequest::Put(put) => put.entries.iter().for_each(|entry| log(Kind::Put, &entry.key)),
+        WriteRequest::Delete(delete) => delete.keys.iter().for_each(|key| log(Kind::Delete, key)),
+        WriteRequest::DropMap => log(Kind::DropMap, &Bytes::new()),
+        WriteRequest::Versioned(_) => log(Kind::EtcdWrite, &Bytes::new()),
+        WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
+            txn.then.iter().chain(&txn.otherwise).for_each(|operation| match operation {
+                Operation::Get(_) => {}
+                Operation::Rename(entry) => {
+                    [&entry.key, &entry.to].into_iter().for_each(|key| log(Kind::Txn, key))
+                }
+                change => log(Kind::Txn, change.key()),
+            });
+        }
+    }
+}
+
+impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
+    pub(crate) async fn get_value(&self, input: Checked<GetValueInput>) -> Result<GetAnswer, Failure> {
+        let CallerRights { caller, rights } = self.caller_rights;
+        let (map, get) = (input.map().clone(), input.input().get.clone());
+        rights.in_map(&map).check_get(&get)?;
+        let answer = self.node.submit_get(input).await?;
+        caller.rights()?.in_map(&map).check_get(&get)?;
+        Ok(answer)
+    }
+
+    /// See [`ReadAndWrite::open_maps_view`]. Read from the view only with [`Self::get_value_in`], which checks rights.
+    pub(crate) async fn open_view(
+        &self,
+        options: ReadOptions,
+        call: Call,
+    ) -> Result<Option<MapsView>, Failure> {
+        self.node.open_maps_view(options, call).await
+    }
+
+    pub(crate) fn get_value_in(
+        &self,
+        view: &MapsView,
+        input: &Checked<GetValueInput>,
+    ) -> Result<GetAnswer, Failure> {
+        let CallerRights { caller, rights } = self.caller_rights;
+        let (map, get) = (input.map(), &input.input().get);
+        rights.in_map(map).check_get(get)?;
+        caller.rights()?.in_map(map).check_get(get)?;
+        view(map, get)
+    }
+
+    /// The maps in which the caller may read any key.
+    pub(crate) async fn maps(&self, call: Call) -> Result<Vec<MapName>, Failure> {
+        let mut maps = self.node.maps(call).await?;
+        let rights = self.caller_rights.caller.rights()?;
+        maps.retain(|map| !rights.in_map(map).read().is_empty());
+        Ok(maps)
+    }
+
+    /// Requires the right to write all keys of the versioned map, because an import discards its history.
+    pub(crate) async fn import_etcd(&self, import: Import, call: Call) -> Result<(), Failure> {
+        self.caller_rights.rights.in_etcd().check_drop()?;
+        self.node.import_etcd(import, call).await
+    }
+
+    pub(crate) async fn change_etcd(
+        &self,
+        request: v1::ChangeEtcdRequest,
+        call: Call,
+    ) -> Result<v1::ChangeEtcdResponse, Failure> {
+        self.caller_rights.rights.in_etcd().check_drop()?;
+        self.node.change_etcd(request, call).await
+    }
+
+    pub(crate) async fn swap_etcd(&self, request: v1::SwapEtcdRequest, call: Call) -> Result<bool, Failure> {
+        self.caller_rights.rights.in_etcd().check_drop()?;
+        self.node.swap_etcd(request, call).await
+    }
+
+    pub(crate) async fn cluster_time_ms(&self, call: Call) -> Result<u64, Failure> {
+        self.node.cluster_time_ms(call).await
+    }
+
+    pub(crate) async fn summary(&self) -> Result<v1::SummaryResponse, Failure> {
+        let summary = self.node.summary().await?;
+        self.caller_rights.caller.rights().map(|_| summary)
+    }
+
+    /// Only a user who may write all keys of the map may exceed the ordinary limits.
+    pub(crate) async fn commit(
+        &self,
+        txn: Checked<WriteInput>,
+        exceeds_limits: bool,
+    ) -> Result<Option<LogIndex>, Failure> {
+        if exceeds_limits {
+            self.caller_rights.rights.in_map(txn.map()).check_drop().map_err(|failure| {
+                let reason = format!("the write exceeds the ordinary limits, and {}", failure.reason);
+                Failure { reason, ..failure }
+            })?;
+        }
+        let (txn, _) = self.check_write(txn)?;
+        self.node.submit_commit(txn).await
+    }
+
+    pub(crate) async fn preview(
+        &self,
+        input: Checked<GetValueInput>,
+        elements: Vec<v1::KeyRange>,
+    ) -> Result<v1::PreviewResponse, Failure> {
+        let CallerRights { caller, rights } = self.caller_rights;
+        let (map, get) = (input.map().clone(), input.input().get.clone());
+        rights.in_map(&map).check_get(&get)?;
+        if map.is_versioned() {
+            return Err(Failure::not_applied(Code::Unsupported, "the map etcd has no previews: use Get"));
+        }
+        let preview = self.node.submit_preview(input, elements).await?;
+        caller.rights()?.in_map(&map).check_get(&get)?;
+        Ok(preview)
+    }
+
+    /// Executes a write. A transaction may wait until its conditions hold.
+    pub(crate) async fn write(&self, write: Checked<WriteInput>, wait: Duration) -> Result<Answer, Failure> {
+        let (write, returned) = self.check_write(write)?;
+        let answer = if wait.is_zero() {
+            self.node.submit_write(write).await?
+        } else {
+            // Boxed, so that the future of other writes is small.
+            Box::pin(self.node.submit_waiting(write, wait)).await?
+        };
+        filter_response(answer, self.caller_rights.caller, returned.as_deref())
+    }
+
+    /// Checks the rights of the caller. The session in the write becomes the caller's own. Pass the response to
+    /// [`filter_response`].
+    pub(crate) fn check_write(
+        &self,
+        write: Checked<WriteInput>,
+    ) -> Result<(Checked<WriteInput>, Option<Box<ReturnedKeys>>), Failure> {
+        let CallerRights { caller, rights } = self.caller_rights;
+        let rights = rights.in_map(write.map());
+        match &write.input().request {
+            WriteRequest::Put(put) => rights.check_put(put)?,
+            WriteRequest::Delete(delete) => rights.check_delete(delete)?,
+            WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => rights.check_txn(txn)?,
+            WriteRequest::DropMap => rights.check_drop()?,
+            WriteRequest::Versioned(_) => self.caller_rights.rights.in_etcd().check_drop()?,
+        }
+        log_changes(caller, &write);
+        let keys = returned_keys(&write.input().request);
+        let returned = (!keys.is_empty())
+            .then(|| Box::new(ReturnedKeys { map: write.map().clone(), keys: Get { keys } }));
+        let session = write.input().session.map(|tag| self.own_session(tag)).transpose()?;
+        Ok((write.with_session(session), returned))
+    }
+
+    /// Translates a session ID to the one that the cluster stores for this caller. Sessions without an owner would
+    /// reveal what was written in them to anyone who guesses the ID. Users cannot use them once the cluster supports
+    /// owners. A session has an owner if its ID is random, not a log index.
+    fn own_session(&self, tag: SessionTag) -> Result<SessionTag, Failure> {
+        let session_id = tag.session_id;
+        let caller = self.caller_rights.caller;
+        if !session_id.is_random()
+            && caller.has_users_file()
+            && self.node.feature_level() >= LEVEL_OF_RANDOM_SESSIONS
+        {
+            return Err(Refusal::SessionUnknown { session_id }.into());
+        }
+        Ok(SessionTag { session_id: caller.stored_session(session_id), ..tag })
+    }
+
+    /// Waits until the feature level of a new cluster allows sessions with an owner. The servers must have connected to
+    /// each other before.
+    async fn await_session_owners(&self, deadline: Instant) {
+        let give_up_at = *self.first_session.get_or_init(Instant::now) + NEW_CLUSTER_TIMEOUT;
+        while self.node.feature_level() == LEVEL_FIRST && Instant::now() < give_up_at.min(deadline) {
+            tokio::time::sleep(LEVEL_POLL_INTERVAL).await;
+        }
+    }
+
+    /// Check each page with [`Caller::check_scan`] before it is sent.
+    pub(crate) async fn scan(&self, input: Checked<ScanInput>) -> Result<ScanPages, Failure> {
+        self.caller_rights.rights.in_map(input.map()).check_scan(&input.input().scan)?;
+        self.node.submit_scan(input).await
+    }
+
+    /// Check each page with [`Caller::check_watch`] before it is sent.
+    pub(crate) async fn watch(&self, map: MapName, input: WatchInput) -> Result<WatchPages, Failure> {
+        self.caller_rights.rights.in_map(&map).check_watch(&input.watch.ranges)?;
+        let watcher = self.node.limits().check_watch(input.watch)?.in_map(map);
+        self.node.submit_watch(watcher, input.call).await
+    }
+
+    /// Opens a session that only this caller can use.
+    pub(crate) async fn open_session(&self, call: Call) -> Result<SessionOpened, Failure> {
+        let CallerRights { caller, rights } = self.caller_rights;
+        rights.check_any_write()?;
+        if caller.has_users_file() {
+            self.await_session_owners(call.deadline).await;
+        }
+        let public_id = random_session_id()?;
+        let opened = self.node.open_session_as(caller.stored_session(public_id), call).await?;
+        // Until all servers support random IDs, the cluster assigns the ID.
+        let session_id = if opened.session_id.is_random() { public_id } else { opened.session_id };
+        Ok(SessionOpened { session_id, ..opened })
+    }
+
+    // `crate::front::port::callers::access::Caller::check` has already decided whether the caller may make the following calls.
+
+    /// Check each part with [`Caller::check_admin`] before it is sent.
+    pub(crate) async fn backup(&self, call: Call) -> Result<Backup, Failure> {
+        self.node.backup(call).await
+    }
+
+    pub(crate) async fn members(&self, call: Call) -> Result<v1::MembersResponse, Failure> {
+        let members = self.node.members(call).await?;
+        self.caller_rights.caller.rights().map(|_| members)
+    }
+
+    pub(crate) async fn change_members(&self, change: MembersChange, call: Call) -> Result<(), Failure> {
+        self.node.change_members(change, call).await
+    }
+
+    pub(crate) async fn status(&self, call: Call) -> Result<v1::StatusResponse, Failure> {
+        let status = self.node.status(call).await?;
+        self.caller_rights.caller.rights().map(|_| status)
+    }
+}

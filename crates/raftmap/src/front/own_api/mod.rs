@@ -1,0 +1,72 @@
+//! raftmap's own API. This file puts it together; a request passes through its modules from the top down.
+//!
+//! | module | task |
+//! |---|---|
+//! | `gate` | reads a request within its limits and deadline, whether it is gRPC, Connect or plain HTTP |
+//! | `console` | serves the web console, and collects the status of all servers for it |
+//! | `services` | passes each call of `connectrpc` to the module that implements it |
+//! | `streams` | implements the calls that respond with a stream |
+//! | `calls` | implements the other calls; converts the messages and checks the rights for all of them |
+//!
+//! `local` implements the same calls for a program that embeds the node.
+
+pub(super) mod calls;
+pub(super) mod console;
+pub(super) mod gate;
+pub(crate) mod local;
+mod services;
+mod streams;
+
+use std::sync::Arc;
+
+use connectrpc::Chain;
+use raftmap_proto::v1;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use self::calls::Calls;
+use self::calls::authorize::ProtectedNode;
+use self::console::{History, Overview};
+use self::gate::Gate;
+use self::gate::cluster_check::ClusterCheck;
+use self::services::service::Service;
+use self::services::standard;
+use self::streams::scan;
+use super::port::config::ClientPortConfig;
+use super::port::http::encoded::EncodedSizes;
+use super::port::http::http_server::Handler;
+use super::port::memory::budget::Budget;
+use super::port::memory::pools;
+use super::port::meters::Meters;
+use crate::api::ReadAndWrite;
+
+/// The handler of all requests for `node`.
+pub(super) fn gate<N: ReadAndWrite>(
+    node: Arc<N>,
+    config: &Arc<ClientPortConfig>,
+    meters: &Arc<Meters>,
+    stop: &CancellationToken,
+) -> impl Handler + use<N> {
+    let sizes = EncodedSizes::new(node.limits());
+    let standard = standard::services(node.as_ref(), config, stop);
+    let cluster_check = ClusterCheck::new(Arc::clone(&node));
+    let history = History::start(Arc::clone(&node), stop.clone());
+    let calls = Service(Arc::new(Calls {
+        node: ProtectedNode::new(Arc::clone(&node)),
+        config: Arc::clone(config),
+        meters: Arc::clone(meters),
+        scans: pools::SNAPSHOTS.add(Budget::new(config.scans_max)),
+        waiting_scans: Arc::new(Semaphore::new(scan::WAITING_MAX)),
+        watches: Arc::new(Semaphore::new(config.map_watches_max.min(Semaphore::MAX_PERMITS))),
+        watch_budget: pools::watch_budget(),
+        backups: Arc::new(Semaphore::new(1)),
+        stop: stop.clone(),
+    }));
+    let cluster = v1::ClusterServer::new(calls.clone());
+    let console = v1::ConsoleServer::new(Overview::new(calls.clone(), node, history));
+    let large_keys = v1::LargeKeysServer::new(calls.clone());
+    let contents = Chain(v1::ContentsServer::new(calls.clone()), v1::RevertServer::new(calls.clone()));
+    let rare = Chain(large_keys, Chain(contents, standard));
+    let served = Chain(v1::MapServer::new(calls.clone()), Chain(cluster, Chain(console, rare)));
+    Gate::new(served, calls.0, cluster_check, sizes, pools::MEMORY.add(Budget::new(config.held_bytes_max)))
+}

@@ -1,0 +1,22 @@
+//! Serves HTTP/2 and HTTP/1.1.
+//!
+//! | module | task |
+//! |---|---|
+//! | `http_server` | serves the admitted connections of a port, and tells the others the limit |
+//! | `connection` | serves one connection, and closes it when it is idle or the server stops |
+//! | `cork`, `floods` | combine the writes of a connection, and guard against floods of frames |
+//! | `body`, `encoded`, `timeouts` | read a request within its limits of size and time |
+//! | `sending` | notices that a response waits for its client |
+//! | `takeover` | hands a connection over to another protocol |
+//! | `http_service` | offers all this to the protocols of other crates |
+
+pub(crate) mod body;
+mod connection;
+mod cork;
+pub(crate) mod encoded;
+mod floods;
+pub(crate) mod http_server;
+pub(crate) mod http_service;
+mod sending;
+pub(crate) mod takeover;
+pub(crate) mod timeouts;

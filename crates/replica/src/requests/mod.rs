@@ -1,0 +1,13 @@
+//! Requests, from their admission to their end.
+//!
+//! | file | decides |
+//! |---|---|
+//! | `limits` | which requests are refused for lack of memory or disk space |
+//! | `pending` | what is known about a request when it ends |
+//! | `leader` | how long requests wait for a leader |
+//! | `waits` | which waiting transactions are tried next |
+
+pub(crate) mod leader;
+pub(crate) mod limits;
+pub(crate) mod pending;
+pub(crate) mod waits;

@@ -1,0 +1,131 @@
+//! Lets each of many watchers read only its own changes.
+//!
+//! One reader [compares](View::compare) each new change with the keys of all watchers, and marks its position
+//! for those that it concerns. Otherwise every watcher would read every change, and the more they lag, the more each
+//! event would cost.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use super::watcher::{Span, Watcher};
+use crate::engine::Engine;
+use crate::error::StateError;
+use crate::model::versioned::version::Position;
+use crate::versioned::change_row::Changed;
+use crate::versioned::read::view::View;
+
+/// The most positions for one watcher. If it has more changes, reading all changes is not much slower.
+const POSITIONS_MAX: usize = 64;
+
+/// Where the unread changes of one watcher are, among the compared revisions.
+#[derive(Clone, Debug, Default)]
+pub struct Marks {
+    /// Revisions in which any change may concern the watcher.
+    unsure: Range<i64>,
+    /// Its changes after those, in order.
+    positions: Vec<Position>,
+}
+
+/// The result of [`View::compare`].
+#[derive(Clone, Debug)]
+pub struct Compared {
+    /// The last revision that is dealt with.
+    pub through: i64,
+    /// Revisions that were left out, which must be [marked](Marks::add_revisions) for all watchers.
+    pub left_out: Range<i64>,
+}
+
+impl Marks {
+    /// For a watcher that joins when the revisions up to `compared` are dealt with.
+    pub fn new(compared: i64) -> Self {
+        Self { unsure: 0..compared + 1, positions: Vec::new() }
+    }
+
+    /// Marks a change, which is later than those before.
+    pub fn add(&mut self, position: Position) {
+        if self.positions.len() == POSITIONS_MAX {
+            self.add_revisions(position.revision..position.revision + 1);
+        } else if position.revision >= self.unsure.end {
+            self.positions.push(position);
+        }
+    }
+
+    /// Marks all changes of these revisions, which are not before the last mark.
+    pub fn add_revisions(&mut self, revisions: Range<i64>) {
+        self.unsure = self.first().unwrap_or(revisions.start)..revisions.end;
+        self.positions.clear();
+    }
+
+    /// Removes the marks that the watcher has passed.
+    pub fn remove_read(&mut self, watcher: &Watcher) {
+        self.unsure.start = self.unsure.start.max(watcher.next);
+        self.positions.retain(|position| position.revision >= watcher.next);
+    }
+
+    /// Moves the watcher to its first mark, and returns what it reads from there. `through` must be compared.
+    pub fn skip(&mut self, watcher: &mut Watcher, through: i64) -> Span {
+        self.remove_read(watcher);
+        watcher.next = watcher.next.max(self.first().unwrap_or(i64::MAX).min(through + 1));
+        match self.unsure.is_empty() {
+            true => Span { through, only: Some(self.positions.clone()) },
+            false => Span::all(through.min(self.unsure.end - 1)),
+        }
+    }
+
+    /// The first revision that is marked.
+    #[doc(hidden)]
+    pub fn first(&self) -> Option<i64> {
+        self.unsure.clone().next().or(self.positions.first().map(|position| position.revision))
+    }
+}
+
+impl<E: Engine> View<E> {
+    /// Like [`Self::compare`], but leaves out the revisions from one with a deletion of many keys on.
+    pub fn compare_changes(
+        &self,
+        compared: i64,
+        bytes_max: usize,
+        mut visit: impl FnMut(Position, &Bytes),
+    ) -> Result<Compared, StateError> {
+        let mut first_bulk = None;
+        let Compared { through, left_out } =
+            self.compare(compared, bytes_max, |at, changed| match changed {
+                Changed::Key(key) if first_bulk.is_none() => visit(at, key),
+                _ => first_bulk = first_bulk.or(Some(at.revision)),
+            })?;
+        Ok(Compared { through, left_out: first_bulk.map_or(left_out, |revision| revision..through + 1) })
+    }
+
+    /// Calls `visit` with the keys of each change after the revision `compared`. Stops after the revision in which it
+    /// has read `bytes_max`. Leaves out what is no longer kept, and the rest of a revision that exceeds `bytes_max` again.
+    pub fn compare(
+        &self,
+        compared: i64,
+        bytes_max: usize,
+        mut visit: impl FnMut(Position, &Changed),
+    ) -> Result<Compared, StateError> {
+        let (start, kept_from) = (Position::after(compared), self.counters.kept_from);
+        let whole = |through| Compared { through, left_out: 0..0 };
+        if start >= self.end() {
+            return Ok(whole(compared));
+        }
+        if start.revision < kept_from {
+            return Ok(Compared { through: kept_from - 1, left_out: start.revision..kept_from });
+        }
+        let mut bytes = 0;
+        for change in self.changes(start, self.end()) {
+            let change = change?;
+            let Position { revision, step } = change.at;
+            if step == 0 && bytes > bytes_max {
+                return Ok(whole(revision - 1));
+            }
+            if bytes / 2 > bytes_max {
+                return Ok(Compared { through: revision, left_out: revision..revision + 1 });
+            }
+            bytes += change.cost_bytes();
+            visit(change.at, &change.changed()?);
+        }
+        Ok(whole(self.revision()))
+    }
+}
