@@ -1,21 +1,5 @@
 //! Tables on disk: a tree of lsm-tree, without its memtable and without a journal. The [history](HistoryTables) has a
-//! second one.
-//!
-//! This module relies on the following behavior of lsm-tree 3.1.10:
-//! - An ingestion writes table files and syncs them and their directory. It then registers all of them in one step: a new
-//!   version file is synced before it is named. After a crash, the tree has a version that was named, which is therefore
-//!   durable. Keys that do not ascend cause a panic.
-//! - Each ingestion adds a *run* to level 0. The number of runs is stored in one byte, so a tree with 256 runs could not
-//!   be read again. lsm-tree does not limit the number and merges nothing by itself; the caller must do both.
-//! - A merge keeps only the newest item of a key below a sequence number, its *watermark*. Readers do not mind, since
-//!   each holds [its own tables](super::table_sets).
-//! - Versions are registered under a lock, so a question about the tree may wait for the disk.
-//! - A read with a key or a bound above 65,535 bytes causes a panic.
-//! - A merge does not remove the tables that it replaced; the next merge does. Without writes there is none, so
-//!   [`Tables::remove_replaced`] does it.
-//! - The file of a replaced table is deleted with its last handle.
-//! - lsm-tree stores a checksum of each table file, but never verifies it, and names the files by ascending numbers. Both
-//!   are undocumented. [`Tables::files`] and [`WriteBehind`] rely on them.
+//! second one. The [parent module](super) lists what this assumes about the library.
 
 use std::io;
 use std::ops::Bound::{Excluded, Included};
@@ -572,6 +556,68 @@ mod tests {
         let mut reads = 0..1000;
         read_until(&tables, &rows, || reads.next().is_none());
         assert!(loaded() < 4 && tables.cache.free_bytes() < 11_000);
+    }
+
+    fn open(directory: &Path) -> Arc<Tables> {
+        Tables::open(directory, DiskOptions::default(), Arc::default()).unwrap()
+    }
+
+    /// An unfinished ingestion of about 1 kB for each key.
+    fn ingestion_of(tables: &Tables, keys: impl Iterator<Item = usize>) -> Ingestion<'_> {
+        let mut rows = tables.ingest();
+        keys.for_each(|n| rows.add(format!("key {n:04}").as_bytes(), Some(&[7; 1000])).unwrap());
+        rows
+    }
+
+    #[test]
+    fn each_finished_ingestion_adds_one_run() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = open(directory.path());
+        for number in 0..255 {
+            ingestion_of(&tables, 0..2).finish().unwrap();
+            assert!(tables.path.join(format!("tables/{number}")).exists());
+        }
+        drop(ingestion_of(&tables, 0..100));
+        drop(tables);
+        let tables = open(directory.path());
+        assert_eq!((tables.runs(), tables.view().range(Part::Rows, b"a", b"z").count()), (255, 2));
+    }
+
+    #[test]
+    fn ascending_ingestions_form_one_run() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = open(directory.path());
+        for keys in [0..2, 2..4, 4..6] {
+            ingestion_of(&tables, keys).finish().unwrap();
+        }
+        assert_eq!((tables.runs(), tables.stats().levels[0].len()), (1, 3));
+    }
+
+    #[test]
+    fn merges_write_no_more_than_predicted() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = open(directory.path());
+        let room = |free_bytes| Room { free_bytes, reserve_bytes: 0, unwritten_bytes: 0, is_low: false };
+        let check = |plan: fn(&TableStats, &Room) -> Option<Merge>| {
+            let (stats, before) = (tables.stats(), tables.tree.current_version());
+            let merge = plan(&stats, &room(1 << 30)).unwrap();
+            assert!(tables.merge(merge).unwrap());
+            let after = tables.tree.current_version();
+            let new =
+                after.iter_tables().filter(|table| before.iter_tables().all(|old| old.id() != table.id()));
+            let written: u64 = new.map(|table| table.metadata.file_size).sum();
+            // The new tables have other indexes and filters, so their size can differ slightly.
+            assert_ne!(plan(&stats, &room(written * 99 / 100)), Some(merge), "it wrote {written} bytes");
+            merge
+        };
+        let add_run = |first| ingestion_of(&tables, (first..5000).step_by(5)).finish().unwrap();
+        (0..4).for_each(add_run);
+        assert!(matches!(check(TableStats::next_merge), Merge::Regular { .. }));
+
+        tables.tree.major_compact(1 << 20, 0).unwrap();
+        add_run(4);
+        assert!(matches!(check(TableStats::next_part), Merge::Slice { .. }));
+        assert!(matches!(check(TableStats::next_part), Merge::Part { .. }));
     }
 
     #[test]
