@@ -129,7 +129,7 @@ pub(super) fn compile(lua: &Lua, code: &[u8]) -> Result<Function, Refusal> {
 /// Checks that a script can be compiled.
 pub(crate) fn check(source: &Bytes) -> Result<(), Refusal> {
     let (_, code) = Header::parse(source)?;
-    compile(&Lua::new_with(StdLib::NONE, LuaOptions::default()).map_err(no_engine)?, &code).map(drop)
+    compile(&edited_lua(StdLib::NONE, LuaOptions::default()).map_err(no_engine)?, &code).map(drop)
 }
 
 /// Runs one of the checks in `round_trips.lua`, for fuzzing.
@@ -203,10 +203,19 @@ fn prelude(lua: &Lua) -> mlua::Result<&'static [u8]> {
     Ok(BYTECODE.get_or_init(|| compiled.dump(false)))
 }
 
+/// Fails if the program is linked to a Lua without `lua/edits.rs`, in which scripts could evade their limits.
+fn edited_lua(libraries: StdLib, options: LuaOptions) -> mlua::Result<Lua> {
+    let lua = Lua::new_with(libraries, options)?;
+    if !lua.named_registry_value::<bool>("raftmap_edits")? {
+        return Err(mlua::Error::runtime("this program is linked to a Lua that raftmap did not build"));
+    }
+    Ok(lua)
+}
+
 pub(super) fn engine() -> mlua::Result<Lua> {
     // After a panic, the draft may be half changed, so the script must not go on.
     let options = LuaOptions::default().catch_rust_panics(false);
-    let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, options)?;
+    let lua = edited_lua(StdLib::TABLE | StdLib::STRING | StdLib::MATH, options)?;
     budget::limit_allocations(&lua)?;
     let globals = lua.globals();
     let redis = lua.create_table()?;

@@ -271,6 +271,59 @@ fn the_number_of_results_is_limited() {
     ]);
 }
 
+/// CVE-2025-49844.
+#[test]
+fn a_chunk_keeps_its_name_while_garbage_is_collected() {
+    let code = "local parts = {'()', 'missing'}
+        load(function() collectgarbage() return table.remove(parts) end, '=part')()";
+    assert_errors(&[(code, "part:1: Script attempted to access")]);
+}
+
+/// CVE-2025-46819. Redis has no such limit.
+#[test]
+fn the_delimiter_of_a_long_string_is_limited() {
+    assert_values(&[("[==[a]=]b]==]", "a]=]b")]);
+    assert_errors(&[("assert(loadstring('return [' .. ('='):rep(2^20 + 1)))", "delimiter is too long")]);
+}
+
+/// CVE-2024-46981, CVE-2022-0543, CVE-2015-4335.
+#[test]
+fn scripts_get_no_finalizers_modules_or_bytecode() {
+    for name in ["newproxy", "debug", "package", "require", "module", "io", "dofile", "loadfile"] {
+        assert_errors(&[(&format!("return {name}"), "nonexistent global variable")]);
+    }
+    assert_errors(&[
+        (r"assert(loadstring('\27Lua'))", "only source code"),
+        (r"assert(load(('\27Lua'):gmatch('.')))", "only source code"),
+    ]);
+    assert!(compile(&engine().unwrap(), b"\x1bLua").unwrap_err().0.contains("binary chunk"));
+}
+
+/// CVE-2024-31449, CVE-2020-14147, CVE-2018-11218, CVE-2018-11219, CVE-2015-8080.
+#[test]
+fn libraries_check_extreme_sizes() {
+    assert_values(&[
+        ("bit.tohex(255, -2^31)", "000000FF"),
+        ("#cmsgpack.pack(('a'):rep(7000):byte(1, -1))", "7000"),
+    ]);
+    assert_errors(&[
+        ("struct.pack('i4294967297', 1)", "not between 1 and 8"),
+        ("struct.unpack('b', 'a', 2^62)", "data string too short"),
+        (r"struct.unpack('Lc0', ('\255'):rep(9))", "data string too short"),
+    ]);
+}
+
+/// CVE-2014-5461.
+#[test]
+fn a_variadic_function_has_room_for_its_missing_arguments() {
+    let parameters = "a, ".repeat(190);
+    assert_values(&[(
+        &format!("coroutine.wrap(function({parameters}...) return type(a, ...) end)()"),
+        "nil",
+    )]);
+}
+
+/// CVE-2025-46817.
 #[test]
 fn unpack_refuses_a_range_whose_length_overflows() {
     assert_errors(&[

@@ -1,0 +1,52 @@
+//! All changes to Lua 5.1, each with its reason. `build.rs` applies them. They call the functions in `additions.h`.
+
+/// The range checks of `unpack` and of tables rely on signed overflow, so it must wrap (CVE-2025-46817).
+pub(crate) const COMPILER_FLAG: &str = "-fwrapv";
+
+/// A file, a text that occurs exactly once in it, and its replacement, in which `$0` stands for that text.
+#[rustfmt::skip]
+pub(crate) const EDITS: &[(&str, &str, &str)] = &[
+    // The server refuses to run scripts in a Lua without this mark.
+    ("lbaselib.c", "static void base_open (lua_State *L) {", "$0 lua_pushboolean(L, 1); lua_setfield(L, LUA_REGISTRYINDEX, \"raftmap_edits\");"),
+
+    // The name of a chunk stays on the stack while it is parsed, so that the collector cannot free it (CVE-2025-49844).
+    ("lparser.c", "lexstate.buff = buff;", "$0 setsvalue2s(L, L->top, luaS_new(L, name)); incr_top(L);"),
+    ("lparser.c", "z, luaS_new(L, name));", "z, rawtsvalue(L->top - 1));"),
+    ("lparser.c", "close_func(&lexstate);", "$0 L->top--;"),
+
+    // The length of a delimiter such as `[==[` must not overflow (CVE-2025-46819). The limit is that of a whole script.
+    ("llex.c", "count++;", "if (++count > (1 << 20)) luaX_lexerror(ls, \"long string delimiter is too long\", 0);"),
+
+    // The functions of `additions.h`, and their state in each engine.
+    ("lstate.h", "} global_State;", "time_t checked_at; size_t unchecked_bytes; int is_out_of_memory; $0"),
+    ("lstate.h", "#include \"lua.h\"", "#include <time.h>\n$0"),
+    ("lstate.h", "#endif", "#include \"additions.h\"\n$0"),
+    ("lstate.c", "g->gcdept = 0;", "$0 g->checked_at = 0; g->unchecked_bytes = 0; g->is_out_of_memory = 0;"),
+
+    // Lua hashes only 32 bytes of a string. Similar jobs would collide, and take quadratic time.
+    ("lstring.c", "step = (l>>5)+1;", "step = 1;"),
+    ("lstring.c", "for (l1=l;", "for (l1=hash_end(str, l, &h);"),
+
+    // The hook becomes due through time and allocations. Each jump and each call checks that.
+    ("lmem.c", "if (block == NULL && nsize > 0)", "if (nsize > osize) note_allocation(L, nsize - osize, !block); $0"),
+    ("ldo.c", "ar.event = event;", "before_hook(L); $0"),
+    ("ldo.c", "return PCRLUA;", "check_soon(L); $0"),
+    ("ldo.c", "n = (*curr_func(L)->c.f)(L);", "check_now(L); $0"),
+    ("lvm.c", "luai_threadyield(L);", "check_soon(L);"),
+    // For an error of the hook, the handler of `xpcall` would run without hooks.
+    ("ldebug.c", "if (L->errfunc != 0)", "if (L->errfunc != 0 && L->allowhook)"),
+
+    // These loops of library functions can take long or leave much garbage, so they call the hook when it is due.
+    ("lauxlib.c", "#include \"lauxlib.h\"", "$0\n#include \"lstate.h\""),
+    ("lauxlib.c", "static void adjuststack (luaL_Buffer *B) {", "$0 check_now(B->L);"),
+    ("lstrlib.c", "#include \"lauxlib.h\"", "$0\n#include \"lstate.h\""),
+    ("lstrlib.c", "while (n-- > 0)", "while (l > 0 && n-- > 0)"),
+    ("lstrlib.c", "  init: ", "$0 check_now(ms->L);"),
+    ("lstrlib.c", "singlematch(uchar(*(s+i)), p, ep))\n    i++;", "singlematch(uchar(s[i]), p, ep))\n if (++i % 32 == 0) check_now(ms->L);"),
+    ("lstrlib.c", "*lmemfind (", "$0lua_State *L, "),
+    ("lstrlib.c", "= lmemfind(", "$0L, "),
+    ("lstrlib.c", "l1 -= init-s1;", "check_now(L); $0"),
+    ("ltablib.c", "#include \"lauxlib.h\"", "$0\n#include \"lstate.h\""),
+    ("ltablib.c", "for (i = e; i > pos; i--) {", "$0 check_now(L);"),
+    ("ltablib.c", "static int sort_comp (lua_State *L, int a, int b) {", "$0 check_now(L);"),
+];
