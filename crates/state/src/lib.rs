@@ -64,8 +64,7 @@ pub use engine::{
     Loss, MemoryEngine, MemoryIngest, MemorySnapshot, ReadMemory, Repair, Row, RowChange, RowCopy, Snapshot,
     Usage, awaiting_repairs, shadow, without_waiting,
 };
-pub use error::EngineError;
-pub use error::StateError;
+pub use error::{EngineError, StateError};
 pub use format::{DecodeError, ELEMENT_NAME_BYTES_MAX};
 #[doc(hidden)]
 pub use format::{RequestBytes, decode_result, encode_result};
@@ -99,10 +98,9 @@ pub use model::level::{
 };
 pub use model::map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};
 pub use model::record::Record;
-pub use model::request::ElementChanges;
 pub use model::request::{
-    AddEntry, Condition, Delete, ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, Operation,
-    PublishEntry, Put, PutEntry, RenameEntry, Scan, SessionId, SessionTag, Txn, Watch, WatchFrom,
+    AddEntry, Condition, Delete, ElementChanges, ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get,
+    Operation, PublishEntry, Put, PutEntry, RenameEntry, Scan, SessionId, SessionTag, Txn, Watch, WatchFrom,
     WriteRequest,
 };
 #[doc(hidden)]

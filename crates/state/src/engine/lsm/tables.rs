@@ -573,7 +573,7 @@ mod tests {
     fn each_finished_ingestion_adds_one_run() {
         let directory = tempfile::tempdir().unwrap();
         let tables = open(directory.path());
-        for number in 0..255 {
+        for number in 1..=255 {
             ingestion_of(&tables, 0..2).finish().unwrap();
             assert!(tables.path.join(format!("tables/{number}")).exists());
         }
