@@ -28,6 +28,12 @@ pub fn database_of(word: &[u8]) -> Result<usize, Refusal> {
     usize::try_from(number).ok().filter(|number| *number < DATABASES).ok_or(OUT_OF_RANGE)
 }
 
+/// The refusal of commands after a `SELECT` that failed.
+pub fn none_selected() -> Refusal {
+    let last = DATABASES - 1;
+    Refusal(format!("ERR the last SELECT failed: select a database from 0 to {last} first").into())
+}
+
 /// Names and values.
 pub type Pairs<'a> = Box<dyn Iterator<Item = (Bytes, Bytes)> + 'a>;
 

@@ -11,53 +11,33 @@
 //! | draft | the reads and changes of some units, from which their transaction is made |
 //! | direct | a command that is an operation of the map, such as `SET` or `INCR`; it needs no draft |
 //!
+//! Types, commands and drafts are in `raftmap-redis-data`, and scripts in `raftmap-redis-lua`. Each module of this crate
+//! uses only those below it:
+//!
 //! | module | contents |
 //! |---|---|
 //! | `connection` | one client: its requests in order, transactions and subscriptions |
-//! | `memory` | the pool for what commands build while they run |
-//! | `password`, `plaintext` | the password and the limits on guessing it; the error for clients without TLS |
-//! | `shared` | the state that all connections share |
+//! | `run` | runs units in steps that many clients share, and lets blocked commands wait |
+//! | `relay` | forwards units to the leader, and shares subscribers and clients among all servers |
+//! | `server` | the state of the server and its cluster, and the commands that report it |
 //! | `unit` | units, and the operations of direct commands |
-//! | `run` | runs commands in steps that many clients share, and lets blocked ones wait |
-//! | `relay` | forwards them to the leader, and shares subscribers and clients among all servers |
-//! | `timers`, `upkeep` | later work: expiring fields, large removals, receipts |
-//! | `databases`, `map`, `source` | which map of the cluster a database is, and how it is read and written |
-//! | `scan` | keys in order: `SCAN`, `KEYS`, `DBSIZE` |
 //! | `pubsub` | published messages and keyspace notifications |
-//! | `script` | Lua scripts |
-//! | `server`, `info`, `stats`, `key_count` | commands about the server, and what it has counted |
-//! | `clients` | the connected clients |
-//! | `cluster` | whether this server can serve requests, and which server is the primary |
-//! | `sentinel`, `primary_names`, `slots` | how clients with Sentinels, or in cluster mode, find the primary |
+//! | `map` | reads, scans and writes the map of each database |
+//! | `memory` | a client's share of the pool for what commands build while they run |
 //!
 //! This is not a cache: nothing is evicted, and each write is synced on a majority.
 
-mod clients;
-mod cluster;
 mod connection;
-mod databases;
 #[doc(hidden)]
 pub mod fuzz;
-mod info;
-mod key_count;
 mod map;
 mod memory;
-mod password;
-mod plaintext;
-mod primary_names;
 mod pubsub;
-mod receipts;
 mod relay;
 mod run;
-mod scan;
 mod script;
-mod sentinel;
 mod server;
-mod shared;
-mod slots;
-mod stats;
 mod unit;
-mod upkeep;
 
 use std::io;
 use std::net::SocketAddr;
@@ -79,21 +59,17 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use self::clients::Clients;
-use self::cluster::Cluster;
 use self::connection::Connection;
-use self::databases::Databases;
-pub use self::password::RedisPassword;
-use self::pubsub::Broker;
-use self::receipts::Receipts;
+pub use self::connection::password::RedisPassword;
+use self::connection::shared::Shared;
+use self::map::databases::Databases;
+use self::map::receipts::Receipts;
 use self::relay::{Mesh, Relay};
 use self::run::Runner;
-use self::scan::Cursors;
 use self::script::Scripts;
-use self::sentinel::ClientRoute;
-use self::server::Server;
-use self::shared::{Purpose, Shared};
-use self::stats::Stats;
+use self::server::sentinel::ClientRoute;
+use self::server::stats::Stats;
+use self::server::{Purpose, Server};
 
 /// The interval in which the rate of commands is measured.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -224,44 +200,41 @@ impl RedisPort {
             );
         }
         let databases = Databases::new(node, limits, acceptor.request_timeout());
+        let acceptor = acceptor
+            .with_work_bytes(limits.work_bytes())
+            .reject_with(TOO_MANY_CLIENTS)
+            .refuse_plaintext_with(|socket| Box::pin(connection::plaintext::refuse(socket)))
+            .with_password(options.password.is_some());
+        let server =
+            Arc::new(Server::new(node, acceptor, address, purpose, &limits, options.cluster_enabled));
+        let (relay, mesh) = (Arc::<Relay>::default(), Arc::<Mesh>::default());
+        let runner =
+            Arc::new(Runner::new(Arc::clone(&server), databases.clone(), Arc::clone(&relay), limits));
         let shared = Arc::new(Shared {
-            purpose,
+            server: Arc::clone(&server),
             receipts: options.receipts.then(|| Receipts::start(databases.clone())),
             databases,
             limits,
-            relay: Relay::default(),
-            mesh: Mesh::default(),
-            runner: Runner::new(),
-            cluster: Cluster::new(node.clone()),
-            clients: Clients::new(node.identity().node(), node.other_servers()),
-            stats: Stats::default(),
-            key_count: Arc::default(),
-            cursors: Cursors::default(),
+            runner: Arc::clone(&runner),
+            relay: Arc::clone(&relay),
+            mesh: Arc::clone(&mesh),
             scripts: Scripts::default(),
-            broker: Broker::new((purpose == Purpose::Data).then_some(node), limits.write_bytes_max),
-            server: Server::new(address, options.cluster_enabled),
-            acceptor: acceptor
-                .with_work_bytes(memory::work_bytes())
-                .reject_with(TOO_MANY_CLIENTS)
-                .refuse_plaintext_with(|socket| Box::pin(plaintext::refuse(socket)))
-                .with_password(options.password.is_some()),
             password: options.password,
             stop: stop.clone(),
         });
-        let served = Arc::clone(&shared);
-        let port = OpenPort::open(listener, stop, move |socket, address| {
-            serve(Arc::clone(&served), socket, address)
+        let port = OpenPort::open(listener, stop.clone(), move |socket, address| {
+            serve(Arc::clone(&shared), purpose, socket, address)
         })?;
         if purpose == Purpose::Data {
-            port.run_while_open(relay::accept(Arc::clone(&shared), node.clone()));
-            port.run_while_open(relay::follow_leader(Arc::clone(&shared), node.clone()));
-            port.run_while_open(relay::link_servers(Arc::clone(&shared), node.clone()));
-            port.run_while_open(upkeep::run_timers(Arc::clone(&shared)));
-            let shared = Arc::clone(&shared);
-            port.run_while_open(async move { shared.broker.run().await });
+            port.run_while_open(run::accept(Arc::clone(&runner), Arc::clone(&mesh), node.clone(), stop));
+            port.run_while_open(relay::follow_leader(relay, Arc::clone(&server), node.clone()));
+            port.run_while_open(relay::link_servers(mesh, Arc::clone(&server), node.clone()));
+            port.run_while_open(run::upkeep::run_timers(runner));
+            let server = Arc::clone(&server);
+            port.run_while_open(async move { server.broker.run().await });
         }
         port.run_while_open(async move {
-            tokio::join!(shared.cluster.follow(&shared.broker), sample(&shared.stats));
+            tokio::join!(server.cluster.follow(&server.broker), sample(&server.stats));
         });
         Ok(Self { port, drain_timeout })
     }
@@ -286,16 +259,16 @@ async fn sample(stats: &Stats) {
     }
 }
 
-async fn serve(shared: Arc<Shared>, socket: TcpStream, address: SocketAddr) {
+async fn serve(shared: Arc<Shared>, purpose: Purpose, socket: TcpStream, address: SocketAddr) {
     let served = async {
         let local_address = socket.local_addr()?;
-        let received = shared.stop.run_until_cancelled(shared.acceptor.receive(socket, address)).await;
+        let received = shared.stop.run_until_cancelled(shared.server.acceptor.receive(socket, address)).await;
         let Some((io, accepted)) = received.transpose()? else { return Ok(()) };
         let server_name = match &io {
             Io::Left(_) => None,
             Io::Right(tls) => tls.get_ref().1.server_name(),
         };
-        let redis_port = match shared.purpose {
+        let redis_port = match purpose {
             Purpose::Data => local_address.port(),
             Purpose::Sentinel { redis_port } => redis_port,
         };

@@ -14,13 +14,13 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::deliveries::{Popper, sleep_until};
+use super::shared::Shared;
 use super::{Connection, ConnectionEnd, READ_BYTES};
-use crate::clients::Blocked;
 use crate::map::{Map, MapError};
+use crate::run::upkeep::Undo;
 use crate::run::{self, Origin};
-use crate::shared::Shared;
+use crate::server::clients::Blocked;
 use crate::unit::{Step, Task, Unit, UnitResult};
-use crate::upkeep::Undo;
 
 /// Each key of a waiting command takes some KiB.
 const KEYS_MAX: usize = 1000;
@@ -64,7 +64,8 @@ impl Connection<'_> {
                 {
                     return result;
                 }
-                run::wait_here(shared, map.database, &unit, &wait, leave.clone(), || blocked.begin()).await
+                run::wait_here(&shared.runner, map.database, &unit, &wait, leave.clone(), || blocked.begin())
+                    .await
             });
             let reason = tokio::select! {
                 biased;
@@ -95,7 +96,7 @@ impl Connection<'_> {
             .or_else(|| self.interrupted(io).now_or_never());
         if !is_allowed || reason == Some(Leave::ClientIsGone) {
             if let Some(undo) = undo {
-                undo.run(shared, map).await;
+                undo.run(&shared.runner, map).await;
             }
             return if is_allowed {
                 Err(ConnectionEnd::Unknown)
@@ -132,7 +133,7 @@ impl Connection<'_> {
 
 /// `XREAD` takes nothing, so it can run again and again on any server.
 async fn read_entries(
-    shared: &Arc<Shared>,
+    shared: &Shared,
     map: &Map,
     unit: &Unit,
     wait: &Wait,
@@ -146,7 +147,7 @@ async fn read_entries(
         Arc::new(Unit { claim: unit.claim.clone(), ..Unit::of(Task::Command(Step::new(command, words))) });
     let mut has_waited = false;
     loop {
-        let replies = run::run_one(shared, map, &unit, Origin::Client).await?;
+        let replies = run::run_one(&shared.runner, map, &unit, Origin::Client).await?;
         // A key may have another type for a while.
         let is_nothing = |reply: &Reply| {
             reply.is_null() || (has_waited && matches!(reply, Reply::Error(error) if *error == WRONG_TYPE.0))

@@ -11,9 +11,9 @@ use raftmap_redis_data::request::integer;
 use tokio::time::Instant;
 
 use super::Connection;
-use crate::clients::{ClientFilter, ClientState};
 use crate::pubsub::TopicKind;
-use crate::slots;
+use crate::server::clients::{ClientFilter, ClientState};
+use crate::server::slots;
 
 /// The name that StackExchange.Redis uses in its client name or library name.
 const STACK_EXCHANGE: &[u8] = b"SE.Redis";
@@ -102,7 +102,7 @@ impl Connection<'_> {
 
     async fn list_clients(&self, options: &[Bytes], is_operator: bool) -> Outcome {
         self.report();
-        let (clients, filter) = (&self.shared.clients, ClientFilter::of_list(options)?);
+        let (clients, filter) = (&self.shared.server.clients, ClientFilter::of_list(options)?);
         if !is_operator {
             return Ok(Reply::text(clients.list(&filter.only(self.id), self.id)));
         }
@@ -112,7 +112,7 @@ impl Connection<'_> {
     }
 
     async fn kill_clients(&self, options: &[Bytes], is_operator: bool) -> Result<usize, Refusal> {
-        let (clients, filter) = (&self.shared.clients, ClientFilter::of_kill(options)?);
+        let (clients, filter) = (&self.shared.server.clients, ClientFilter::of_kill(options)?);
         if !is_operator {
             return Ok(clients.kill(&filter.only(self.id), self.id));
         }
@@ -122,7 +122,7 @@ impl Connection<'_> {
 
     /// A server that is not ready still shows its own clients at once.
     async fn wait_for_mesh(&self) {
-        if !self.shared.is_sentinel() && self.shared.cluster.is_ready() {
+        if !self.shared.server.is_sentinel() && self.shared.server.cluster.is_ready() {
             self.shared.mesh.joined().await;
         }
     }
@@ -136,7 +136,7 @@ impl Connection<'_> {
         if is_stack_exchange {
             return Err(Refusal("ERR This instance has cluster support disabled".into()));
         }
-        slots::cluster(words, &self.shared.cluster, &self.route)
+        slots::cluster(words, &self.shared.server.cluster, &self.route)
     }
 
     /// `WAIT`: waits until this many other servers have all writes so far. Returns how many certainly have them.
@@ -151,6 +151,6 @@ impl Connection<'_> {
         let timeout_ms = if timeout_ms == 0 { u32::MAX } else { timeout_ms };
         let (wanted, timeout) =
             (usize::try_from(wanted).unwrap_or(0), Duration::from_millis(timeout_ms.into()));
-        Ok(self.shared.cluster.wait_for_copies(wanted, timeout).await)
+        Ok(self.shared.server.cluster.wait_for_copies(wanted, timeout).await)
     }
 }

@@ -11,10 +11,11 @@ use raftmap_redis_data::request::integer;
 use raftmap_redis_data::source::database_of;
 
 use super::Connection;
-use crate::map::MapError;
+use crate::map::scan::{self, KeyFilter};
+use crate::map::{MapError, databases};
 use crate::pubsub::TopicKind;
-use crate::scan::{self, KeyFilter};
-use crate::{databases, info, script, sentinel, server};
+use crate::server::{info, sentinel};
+use crate::{script, server};
 
 impl Connection<'_> {
     /// Runs a command that concerns all keys, the server or the connection.
@@ -53,7 +54,7 @@ impl Connection<'_> {
             }
             ConnectionCommand::Client => self.client(&words, &rights).await,
             ConnectionCommand::Cluster => {
-                self.shared.cluster.wait_for_start().await;
+                self.shared.server.cluster.wait_for_start().await;
                 self.cluster(&words)
             }
             ConnectionCommand::Command => server::command(&words),
@@ -65,19 +66,21 @@ impl Connection<'_> {
                 Err(NO_PERMISSION)
             }
             ConnectionCommand::Config if words.len() == 1 && is(&words[0], "RESETSTAT") => {
-                self.shared.stats.reset();
+                self.shared.server.stats.reset();
                 Ok(OK)
             }
             ConnectionCommand::Config => self.shared.server.config(&words),
-            ConnectionCommand::Info => Ok(info::info(self.shared, &self.route, &words).await),
+            ConnectionCommand::Info => {
+                Ok(info::info(&self.shared.server, &self.shared.databases, &self.route, &words).await)
+            }
             ConnectionCommand::Script => self.script(&words),
             // There are no functions to delete.
             ConnectionCommand::Function if is(&words[0], "FLUSH") => check_mode(&words[1..]).map(|()| OK),
             ConnectionCommand::Function => Err(Refusal("ERR functions are not supported: use EVAL".into())),
             ConnectionCommand::Time => Ok(server::time()),
             ConnectionCommand::Sentinel => {
-                self.shared.cluster.wait_for_start().await;
-                sentinel::sentinel(&words, self.shared, &self.route)
+                self.shared.server.cluster.wait_for_start().await;
+                sentinel::sentinel(&words, &self.shared.server, &self.route)
             }
             ConnectionCommand::Subscribe => self.subscribe(TopicKind::Channel, &words, &rights).await?,
             ConnectionCommand::PSubscribe => self.subscribe(TopicKind::Pattern, &words, &rights).await?,
@@ -86,7 +89,7 @@ impl Connection<'_> {
             ConnectionCommand::PUnsubscribe => Ok(self.unsubscribe(TopicKind::Pattern, words)),
             ConnectionCommand::SUnsubscribe => Ok(self.unsubscribe(TopicKind::Shard, words)),
             ConnectionCommand::PubSub => self.about_topics(&words, &rights),
-            ConnectionCommand::Role => Ok(sentinel::role(self.shared)),
+            ConnectionCommand::Role => Ok(sentinel::role(&self.shared.server)),
             ConnectionCommand::Wait => self.wait(&words).await.map(Reply::count),
             // Every acknowledged write is on the disks of a majority.
             ConnectionCommand::WaitAof => match integer(&words[0]) {
@@ -99,7 +102,7 @@ impl Connection<'_> {
             ConnectionCommand::Scan => match scan::parse(&words) {
                 Err(refusal) => Err(refusal),
                 Ok((cursor, count, filter)) => {
-                    let cursors = &self.shared.cursors;
+                    let cursors = self.shared.databases.cursors();
                     let (next, keys) =
                         scan::scan_page(self.map, cursors, cursor, count, &filter, map_rights).await?;
                     let keys = keys.into_iter().map(Reply::Bulk).collect();
@@ -121,7 +124,7 @@ impl Connection<'_> {
                     .map(|()| Reply::Integer(count))
             }
             ConnectionCommand::RandomKey => {
-                let key = scan::random_key(self.map, &self.shared.cursors, map_rights).await?;
+                let key = scan::random_key(self.map, self.shared.databases.cursors(), map_rights).await?;
                 Ok(key.map_or(Reply::Null, Reply::Bulk))
             }
             ConnectionCommand::FlushDb | ConnectionCommand::FlushAll => match check_mode(&words) {

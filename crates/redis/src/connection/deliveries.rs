@@ -6,7 +6,6 @@
 //! of the leader.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,8 +13,8 @@ use raftmap::front::Io;
 use socket2::{SockRef, TcpKeepalive};
 use tokio::time::{Instant, sleep};
 
-use crate::shared::Shared;
-use crate::upkeep::Undo;
+use super::shared::Shared;
+use crate::run::upkeep::Undo;
 
 /// A client that has waited for items is probed after so long a silence, and then in this interval.
 const PROBE_AFTER: Duration = Duration::from_secs(10);
@@ -97,7 +96,7 @@ impl Deliveries {
     pub(super) fn written(&mut self, shared: &Shared) {
         for (database, undo, popped_by) in self.unsent.drain(..) {
             if let Undo::Receipt(receipt) = undo {
-                self.term = shared.cluster.term();
+                self.term = shared.server.cluster.term();
                 self.sent.push_back(Sent {
                     database,
                     receipt,
@@ -140,12 +139,13 @@ impl Deliveries {
     }
 
     /// Closes the connection, and puts back what may not have arrived.
-    pub(super) async fn end(mut self, shared: &Arc<Shared>, io: Io) {
+    pub(super) async fn end(mut self, shared: &Shared, io: Io) {
         if !self.sent.is_empty() && !self.is_broken {
             // The client sees the end at once.
             let _broken = socket(&io).shutdown(std::net::Shutdown::Write);
             sleep(RESET_WITHIN).await;
-            let has_same_leader = shared.cluster.is_ready() && shared.cluster.term() == self.term;
+            let has_same_leader =
+                shared.server.cluster.is_ready() && shared.server.cluster.term() == self.term;
             if has_same_leader && matches!(socket(&io).take_error(), Ok(None)) {
                 (0..self.sent.len()).for_each(|_| self.settle_first(shared));
             }
@@ -154,7 +154,7 @@ impl Deliveries {
         let sent = self.sent.into_iter().map(|sent| (sent.database, Undo::Receipt(sent.receipt)));
         let unsent = self.unsent.into_iter().map(|(database, undo, _)| (database, undo));
         for (database, undo) in sent.chain(unsent).rev() {
-            undo.run(shared, shared.databases.get(database)).await;
+            undo.run(&shared.runner, shared.databases.get(database)).await;
         }
     }
 }

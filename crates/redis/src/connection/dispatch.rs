@@ -9,14 +9,14 @@ use raftmap_redis_data::command::{self, Command, ConnectionCommand as Of, Run, i
 use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal};
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;
-use raftmap_redis_data::source::{database_of, map_of_database};
+use raftmap_redis_data::source::{database_of, map_of_database, none_selected};
 
 use super::Connection;
 use super::pipeline::{Planned, ReplyKind};
 use crate::map::MapError;
 use crate::pubsub::TopicKind;
+use crate::script;
 use crate::unit::{Step, Task, Unit};
-use crate::{databases, script};
 
 impl<'a> Connection<'a> {
     /// Whether a command can be planned while the units of earlier requests have not run yet: it does not depend on
@@ -39,7 +39,7 @@ impl<'a> Connection<'a> {
         let is_select = is(&request[0], "SELECT")
             && self.queued.is_none()
             && !self.is_subscribed_mode()
-            && !self.shared.is_sentinel();
+            && !self.shared.server.is_sentinel();
         let keeps_database =
             is_select && request.get(1).is_some_and(|word| database_of(word) == Ok(self.map.database));
         let planned = self.try_plan(request, found).await?;
@@ -98,10 +98,10 @@ impl<'a> Connection<'a> {
                 })
             }
             Run::Connection(of) if of.is_script() => {
-                script::call_of(&self.shared.scripts, of, &words, rights).map(|call| {
+                script::call_of(&self.shared.scripts, of, &words).map(|call| {
                     let unit = Unit {
                         needs_receipt: self.shared.receipts.is_some(),
-                        ..Unit::of(Task::Script(Arc::new(call)))
+                        ..Unit::of(Task::Script(Arc::new(call), rights))
                     };
                     Planned::Unit(Some(self.map), unit, ReplyKind::Script)
                 })
@@ -123,11 +123,11 @@ impl<'a> Connection<'a> {
         }
         let command = found.map_err(|refusal| self.refuse(refusal))?;
         let of = if let Run::Connection(of) = command.run { Some(of) } else { None };
-        if self.shared.is_sentinel() && !of.is_some_and(Of::is_allowed_on_sentinel_port) {
+        if self.shared.server.is_sentinel() && !of.is_some_and(Of::is_allowed_on_sentinel_port) {
             return Err(command::unknown(request));
         }
         if self.is_select_refused && !self.is_allowed_without_database(command) {
-            return Err(databases::none_selected());
+            return Err(none_selected());
         }
         let is_for_subscribers = of.is_some_and(|of| of == Of::Ping || of.changes_subscriptions());
         if self.is_subscribed_mode() && !is_for_subscribers && !of.is_some_and(Of::is_handshake) {
@@ -158,7 +158,7 @@ impl<'a> Connection<'a> {
             self.shared.server.check_memory()?;
         }
         if self.needs_ready_server(command, words) {
-            self.shared.cluster.check_ready().await?;
+            self.shared.server.cluster.check_ready().await?;
             self.shared.mesh.joined().await;
         }
         Ok(rights)
@@ -177,7 +177,7 @@ impl<'a> Connection<'a> {
     /// Whether a command cannot run while this server is cut off. Queued commands run later.
     fn needs_ready_server(&self, command: &Command, words: &[Bytes]) -> bool {
         match command.run {
-            _ if self.queued.is_some() || self.shared.is_sentinel() => false,
+            _ if self.queued.is_some() || self.shared.server.is_sentinel() => false,
             Run::Draft(_) => true,
             Run::Connection(Of::Subscribe) => {
                 !words.iter().all(|name| TopicKind::Channel.named(name.clone()).is_primary_channel())

@@ -52,7 +52,7 @@ impl Connection<'_> {
             self.answer(self.last_command, outcome, measured, io).await?;
         }
         self.claim.release();
-        measured.count(&self.accepted, &self.shared.stats);
+        measured.count(&self.accepted, &self.shared.server.stats);
         Ok(Gets::Answered)
     }
 

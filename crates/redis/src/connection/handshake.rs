@@ -10,7 +10,7 @@ use raftmap_redis_data::request::integer;
 
 use super::Connection;
 use super::client::client_name;
-use crate::password::Verdict;
+use super::password::Verdict;
 
 const WRONG_PASSWORD: Refusal = Refusal::new("WRONGPASS invalid username-password pair or user is disabled.");
 const NOT_A_TOKEN: Refusal = Refusal::new(
@@ -69,7 +69,7 @@ impl Connection<'_> {
             Verdict::Wrong => (WRONG_PASSWORD, "wrong password"),
             Verdict::Throttled => (THROTTLED, "too many wrong passwords"),
         };
-        shared.acceptor.log(self.address, "Redis authentication failed", reason);
+        shared.server.acceptor.log(self.address, "Redis authentication failed", reason);
         Err(refusal)
     }
 
@@ -84,7 +84,7 @@ impl Connection<'_> {
         }
         // So clients can get the password before the servers require it.
         let reason = "this server has none; set one with --redis-password-file";
-        self.shared.acceptor.log(self.address, "ignoring the password of a Redis client", reason);
+        self.shared.server.acceptor.log(self.address, "ignoring the password of a Redis client", reason);
         Ok(())
     }
 
@@ -130,8 +130,13 @@ impl Connection<'_> {
             return Err(Refusal(reason.into()));
         }
         self.version = version;
-        let is_ready = self.shared.cluster.is_ready();
-        Ok(self.shared.server.hello(self.id, self.version_number(), is_ready, self.shared.is_sentinel()))
+        let is_ready = self.shared.server.cluster.is_ready();
+        Ok(self.shared.server.hello(
+            self.id,
+            self.version_number(),
+            is_ready,
+            self.shared.server.is_sentinel(),
+        ))
     }
 
     pub(super) fn version_number(&self) -> i64 {

@@ -6,7 +6,7 @@ use raftmap::api::Code;
 use raftmap::front::{AcceptedConnection, RunningRequest};
 use raftmap_redis_data::reply::Reply;
 
-use crate::stats::{Stats, metric_of};
+use crate::server::stats::{Stats, metric_of};
 
 /// Requests that run together. Consecutive requests with the same command are counted together.
 pub(super) struct Measured {

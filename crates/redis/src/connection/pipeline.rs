@@ -19,9 +19,9 @@ use super::queued::KeylessCommands;
 use super::{Connection, ConnectionEnd};
 use crate::map::{Map, MapError, Snapshot};
 use crate::pubsub::TopicKind;
+use crate::run::upkeep::Undo;
 use crate::run::{self, Origin};
 use crate::unit::{self, Unit, UnitResult};
-use crate::upkeep::Undo;
 
 /// The result of planning a request.
 pub(super) enum Planned<'a> {
@@ -98,7 +98,7 @@ impl<'a> Connection<'a> {
                     // Boxed, so that the future of other requests is small.
                     let reply = Box::pin(self.block(unit, wait, io)).await?;
                     // The time of the wait is not that of a slow request.
-                    measured.restart(&self.accepted, &self.shared.stats);
+                    measured.restart(&self.accepted, &self.shared.server.stats);
                     runs_alone = true;
                     Waiting::Reply(reply)
                 }
@@ -152,8 +152,9 @@ impl<'a> Connection<'a> {
                     }
                     self.claim.release();
                     let next = &units[..window.min(units.len())];
-                    results =
-                        run::run(self.shared, map, next, Origin::Client, snapshot.take()).await.into_iter();
+                    results = run::run(&self.shared.runner, map, next, Origin::Client, snapshot.take())
+                        .await
+                        .into_iter();
                     self.claim.keep_replies(|| unit::reply_bytes(results.as_slice()));
                     units = &units[results.len()..];
                     // Limit the next attempt. If only a few units complete each time, passing all remaining ones would
@@ -163,7 +164,7 @@ impl<'a> Connection<'a> {
             };
             self.answer(name, reply, measured, io).await?;
         }
-        measured.restart(&self.accepted, &self.shared.stats);
+        measured.restart(&self.accepted, &self.shared.server.stats);
         self.claim.release();
         unit::free(all);
         Ok(())
@@ -179,19 +180,19 @@ impl<'a> Connection<'a> {
     ) -> Result<(), ConnectionEnd> {
         if matches!(outcome, Err(MapError::Refused(_))) {
             // After a timeout, the draft may still grow on its thread. It keeps the old claim, which ends with it.
-            self.claim = self.shared.claim(Some(&self.accepted));
+            self.claim = self.shared.server.claim(Some(&self.accepted));
         }
         let reply = match outcome {
             Ok(reply) => reply,
             Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) => Reply::Error(refusal.0),
             Err(MapError::Unknown(error)) => {
-                measured.add_unknown(name, &self.accepted, &self.shared.stats);
+                measured.add_unknown(name, &self.accepted, &self.shared.server.stats);
                 info!(address = %self.address, %error, "closing a Redis connection: the outcome of a write is unknown");
                 self.send(io).await?;
                 return Err(ConnectionEnd::Unknown);
             }
         };
-        measured.add(name, &reply, &self.accepted, &self.shared.stats);
+        measured.add(name, &reply, &self.accepted, &self.shared.server.stats);
         Ok(self.add_reply(reply, io).await?)
     }
 
@@ -219,7 +220,7 @@ impl<'a> Connection<'a> {
                 Reply::Array(self.add_keyless_replies(replies, others, rights).await?)
             }
             (ReplyKind::Publish(channel), Some(Reply::Integer(_))) => {
-                Reply::count(self.shared.broker.counts.receivers(&TopicKind::Channel.named(channel)))
+                Reply::count(self.shared.server.broker.counts.receivers(&TopicKind::Channel.named(channel)))
             }
             (ReplyKind::Single | ReplyKind::Script | ReplyKind::Publish(_), _) => {
                 replies.pop().unwrap_or(Reply::Null)

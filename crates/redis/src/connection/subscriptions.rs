@@ -11,9 +11,9 @@ use raftmap_redis_data::reply::{Reply, Version};
 use tracing::info;
 
 use super::Connection;
-use crate::cluster::Primary;
 use crate::map::MapError;
 use crate::pubsub::{self, Message, Numbers, Topic, TopicKind};
+use crate::server::cluster::Primary;
 
 /// About how much is sent at once. Larger messages are sent in parts, so that no subscriber needs a copy of all.
 const SEND_BYTES: usize = 256 << 10;
@@ -67,12 +67,12 @@ impl Connection<'_> {
         }
         // A server that lags must not deliver what was published before. Announcements of a new primary, for clients of
         // Sentinels, do not come from the map and need no revision.
-        let needs_map = !self.shared.is_sentinel() && !topics.iter().all(Topic::is_primary_channel);
+        let needs_map = !self.shared.server.is_sentinel() && !topics.iter().all(Topic::is_primary_channel);
         let since = if needs_map { self.revision_to_subscribe_at().await? } else { 0 };
         let (mut replies, mut added) = (Vec::with_capacity(topics.len()), Vec::new());
         for topic in topics {
             if self.topics.insert(&topic) {
-                self.shared.broker.subscribe(&topic, self.id, since, &self.messages);
+                self.shared.server.broker.subscribe(&topic, self.id, since, &self.messages);
                 added.push(topic.clone());
             }
             replies.push(self.confirmation(pushes(kind).subscribe, kind, Reply::Bulk(topic.name)));
@@ -92,7 +92,7 @@ impl Connection<'_> {
         let (mut replies, mut removed) = (Vec::with_capacity(names.len()), Vec::new());
         for topic in names.into_iter().map(|name| kind.named(name)) {
             if self.topics.remove(&topic) {
-                self.shared.broker.unsubscribe(&topic, self.id);
+                self.shared.server.broker.unsubscribe(&topic, self.id);
                 removed.push(topic.clone());
             }
             replies.push(self.confirmation(pushes(kind).unsubscribe, kind, Reply::Bulk(topic.name)));
@@ -119,20 +119,20 @@ impl Connection<'_> {
     fn announce(&mut self, mut topics: Vec<Topic>) {
         topics.retain(|topic| !topic.is_primary_channel());
         if !topics.is_empty() {
-            self.announced = Some(self.shared.mesh.announce(&self.shared.broker, &topics));
+            self.announced = Some(self.shared.mesh.announce(&self.shared.server.broker, &topics));
         }
     }
 
     /// `PUBSUB`.
     pub(super) fn about_topics(&self, words: &[Bytes], rights: &Rights) -> Outcome {
         let numbers = if self.is_to_replica() { Numbers::Zero } else { Numbers::OfCluster };
-        pubsub::report(&self.shared.broker.counts, words, rights, numbers)
+        pubsub::report(&self.shared.server.broker.counts, words, rights, numbers)
     }
 
     /// Whether a client in cluster mode uses this server as a replica. Most libraries send `READONLY` to all servers or
     /// to none. ioredis sends it only to replicas, and may never notice that one has become the primary.
     fn is_to_replica(&self) -> bool {
-        let cluster = &self.shared.cluster;
+        let cluster = &self.shared.server.cluster;
         self.has_sent_readonly
             && (self.library.0.starts_with(b"ioredis")
                 || matches!(cluster.primary(), Some(Primary::At(primary)) if primary.id != cluster.own_id()))

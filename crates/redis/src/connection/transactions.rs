@@ -128,7 +128,7 @@ impl<'a> Connection<'a> {
             // Reading them removes those fields.
             with_expired_fields.insert(0, "exists".into());
             let unit = Arc::new(Unit::of_request(with_expired_fields).map_err(MapError::Invalid)?);
-            run::run_one(self.shared, self.map, &unit, Origin::Client).await?;
+            run::run_one(&self.shared.runner, self.map, &unit, Origin::Client).await?;
             (states, _) = self.map.key_states(keys).await?;
         }
         self.watched_database = self.map.database;
@@ -146,14 +146,14 @@ impl<'a> Connection<'a> {
             return Err(ONE_DATABASE);
         }
         if !steps.is_empty() {
-            self.shared.cluster.check_ready().await?;
+            self.shared.server.cluster.check_ready().await?;
             self.shared.mesh.joined().await;
         }
         let scripts = &self.shared.scripts;
         let task = |(command, words): (&'static Command, Vec<Bytes>)| match command.run {
             Run::Draft(_) => Task::Command(Step::new(command, words)),
-            Run::Connection(of) => script::call_of(scripts, of, &words, Arc::clone(&rights))
-                .map_or_else(Task::Refused, |call| Task::Script(Arc::new(call))),
+            Run::Connection(of) => script::call_of(scripts, of, &words)
+                .map_or_else(Task::Refused, |call| Task::Script(Arc::new(call), Arc::clone(&rights))),
         };
         let mut tasks = Vec::with_capacity(steps.len());
         for (command, words) in steps {

@@ -1,9 +1,12 @@
 //! A database: one map of the cluster. Reads use this server's state directly; writes are retried after a
 //! failover, and never applied twice.
 
+pub(crate) mod databases;
 mod error;
 mod fresh_views;
 mod gets;
+pub(crate) mod receipts;
+pub(crate) mod scan;
 mod write;
 
 use std::sync::Arc;

@@ -12,10 +12,12 @@ use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
+use super::Relay;
 use super::link::Link;
 use super::messages::ToFollower;
 use super::transport::{Inbox, MEMORY_TIMEOUT, Outbox};
-use crate::shared::Shared;
+use crate::memory::Claim;
+use crate::server::Server;
 
 /// The pauses between attempts to connect. A leader without a Redis port never accepts.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -24,7 +26,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Keeps a link to the leader, as long as the port is open.
-pub(crate) async fn follow_leader(shared: Arc<Shared>, node: Node) {
+pub(crate) async fn follow_leader(relay: Arc<Relay>, server: Arc<Server>, node: Node) {
     let mut leaders = node.leader();
     let mut pause = PAUSE_MIN;
     loop {
@@ -33,9 +35,11 @@ pub(crate) async fn follow_leader(shared: Arc<Shared>, node: Node) {
         let _ends = ended.drop_guard_ref();
         let linked = async {
             let Some(leader) = leader else { return std::future::pending().await };
-            if node.feature_level() >= LEVEL_OF_QUEUES && connect(&shared, &node, leader, &ended).await {
+            if node.feature_level() >= LEVEL_OF_QUEUES
+                && connect(&relay, &server, &node, leader, &ended).await
+            {
                 ended.cancelled().await;
-                shared.relay.link.send_replace(None);
+                relay.link.send_replace(None);
                 pause = PAUSE_MIN;
             }
             sleep(pause).await;
@@ -50,12 +54,18 @@ pub(crate) async fn follow_leader(shared: Arc<Shared>, node: Node) {
                 pause = PAUSE_MIN;
             }
         }
-        shared.relay.link.send_if_modified(|link| link.take().is_some());
+        relay.link.send_if_modified(|link| link.take().is_some());
     }
 }
 
 /// Opens a link, which lasts until shortly after `ended`, or cancels that if it fails. Returns whether it has.
-async fn connect(shared: &Arc<Shared>, node: &Node, leader: NodeId, ended: &CancellationToken) -> bool {
+async fn connect(
+    relay: &Arc<Relay>,
+    server: &Server,
+    node: &Node,
+    leader: NodeId,
+    ended: &CancellationToken,
+) -> bool {
     let Ok((reader, writer)) =
         node.open_link(leader).await.inspect_err(|reason| debug!(reason, "no link to the leader"))
     else {
@@ -66,12 +76,12 @@ async fn connect(shared: &Arc<Shared>, node: &Node, leader: NodeId, ended: &Canc
         return false;
     }
     let link = Arc::new(Link::new(outbox));
-    shared.relay.link.send_replace(Some(Arc::clone(&link)));
-    let (shared, ended) = (Arc::clone(shared), ended.clone());
+    relay.link.send_replace(Some(Arc::clone(&link)));
+    let (relay, claim, ended) = (Arc::clone(relay), server.claim(None), ended.clone());
     tokio::spawn(async move {
         let mut running = pin!(async {
             tokio::select! {
-                () = read(&link, &shared, inbox) => {}
+                () = read(&link, &relay, &claim, inbox) => {}
                 () = write => {}
             }
         });
@@ -87,8 +97,7 @@ async fn connect(shared: &Arc<Shared>, node: &Node, leader: NodeId, ended: &Canc
     true
 }
 
-async fn read(link: &Link, shared: &Shared, mut inbox: Inbox) {
-    let claim = shared.claim(None);
+async fn read(link: &Link, relay: &Relay, claim: &Claim, mut inbox: Inbox) {
     while !link.is_drained()
         && let Some(bytes) = inbox.next_bytes().await
     {
@@ -101,7 +110,7 @@ async fn read(link: &Link, shared: &Shared, mut inbox: Inbox) {
         match message {
             ToFollower::Done(number, results) => link.answer(number, results),
             ToFollower::ForwardAll(all) => link.set_takes_all(all),
-            ToFollower::Busy(keys) => shared.relay.note_busy(keys.into_iter()),
+            ToFollower::Busy(keys) => relay.note_busy(keys.into_iter()),
         }
     }
 }

@@ -17,7 +17,7 @@ const DONE: u8 = 4;
 const BUSY: u8 = 5;
 const FORWARD_ALL: u8 = 6;
 
-pub(super) enum ToLeader {
+pub(crate) enum ToLeader {
     /// Runs a prefix of the units in this database.
     Run(usize, Vec<Arc<Unit>>),
     /// Runs a blocking command.
@@ -41,7 +41,7 @@ impl ToLeader {
         out
     }
 
-    pub(super) fn decode(mut rest: Bytes, receiver: &mut Receiver) -> Option<(u64, Self)> {
+    pub(crate) fn decode(mut rest: Bytes, receiver: &mut Receiver) -> Option<(u64, Self)> {
         let (kind, database) = (rest.try_get_u8().ok()?, usize::from(rest.try_get_u8().ok()?));
         let (number, units) =
             (take_u64(&mut rest)?, take_each(&mut rest, |rest| receiver.take(rest).map(Arc::new))?);
@@ -55,7 +55,7 @@ impl ToLeader {
     }
 }
 
-pub(super) enum ToFollower {
+pub(crate) enum ToFollower {
     /// The answer to the request with this number.
     Done(u64, Vec<UnitResult>),
     /// Keys whose writes are to be forwarded. Without keys, it is the first message: this server takes units.
@@ -65,7 +65,7 @@ pub(super) enum ToFollower {
 }
 
 impl ToFollower {
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
         match self {
             Self::Done(number, results) => {

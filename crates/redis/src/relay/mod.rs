@@ -7,23 +7,21 @@
 //! | module | task |
 //! |---|---|
 //! | `busy` | which keys are forwarded |
-//! | `following`, `link` | the follower's end |
-//! | `accepted` | the leader's end |
+//! | `following`, `link` | the follower's end; the leader's is `run::forwarded` |
 //! | `messages`, `units`, `results` | their encodings |
 //! | `transport` | sends and receives messages |
 //! | `mesh` | further links between all servers, for their subscribers and clients |
 
-mod accepted;
 mod busy;
 mod following;
 mod link;
-mod mesh;
-mod messages;
+pub(crate) mod mesh;
+pub(crate) mod messages;
 mod results;
 #[cfg(test)]
 pub(crate) mod simulated;
-mod transport;
-mod units;
+pub(crate) mod transport;
+pub(crate) mod units;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -31,7 +29,6 @@ use std::time::Instant;
 
 use tokio::sync::watch;
 
-pub(crate) use self::accepted::accept;
 pub(crate) use self::busy::BusyKeys;
 pub(crate) use self::following::follow_leader;
 pub(crate) use self::link::Link;
@@ -123,7 +120,7 @@ impl Relay {
     }
 
     /// Tells a follower that this server takes units, and whether it wants all.
-    fn add_follower(&self, follower: &Outbox) {
+    pub(crate) fn add_follower(&self, follower: &Outbox) {
         follower.send(ToFollower::Busy(Vec::new()).encode());
         let gatherings = self.gatherings.lock().unwrap_or_else(PoisonError::into_inner);
         if *gatherings > 0 {
@@ -132,6 +129,11 @@ impl Relay {
         let mut followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
         followers.retain(Outbox::is_open);
         followers.push(follower.clone());
+    }
+
+    /// For a link that turns out to belong to the mesh.
+    pub(crate) fn remove_follower(&self, follower: &Outbox) {
+        self.followers.lock().unwrap_or_else(PoisonError::into_inner).retain(|it| !it.is_same(follower));
     }
 
     fn announce(&self, message: &ToFollower) {

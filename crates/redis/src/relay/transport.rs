@@ -8,7 +8,7 @@ use raftmap_redis_data::codec::{LENGTH_BYTES, put_len, split_front};
 use tokio::sync::{mpsc, watch};
 
 /// How long a large message waits for memory before it is read anyway. All later ones of its link wait, too.
-pub(super) const MEMORY_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const MEMORY_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// More than a reply has, or a request under the highest limits.
 const MESSAGE_BYTES_MAX: usize = 3 << 29;
@@ -20,7 +20,7 @@ const FULL_BYTES: usize = 16 << 20;
 /// The queue of messages to send. It drops none, since a reply can contain a job. So the leader starts no work for a
 /// follower while its outbox is full. In the other direction, requests count as the memory of their clients.
 #[derive(Clone)]
-pub(super) struct Outbox {
+pub(crate) struct Outbox {
     messages: mpsc::UnboundedSender<Vec<u8>>,
     queued_bytes: watch::Sender<usize>,
 }
@@ -41,7 +41,7 @@ impl Outbox {
     }
 
     /// Also returns the future that sends the messages, until the link fails.
-    pub(super) fn new(mut writer: LinkWriter) -> (Self, impl Future<Output = ()>) {
+    pub(crate) fn new(mut writer: LinkWriter) -> (Self, impl Future<Output = ()>) {
         let (outbox, mut messages) = Self::with_queue();
         let queued_bytes = outbox.queued_bytes.clone();
         let write = async move {
@@ -71,21 +71,21 @@ impl Outbox {
     }
 
     /// Returns `false` if the link has failed, so that the message is certainly not sent.
-    pub(super) fn send(&self, message: Vec<u8>) -> bool {
+    pub(crate) fn send(&self, message: Vec<u8>) -> bool {
         count(&self.queued_bytes, |bytes| bytes + message.len());
         self.messages.send(message).is_ok()
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    pub(crate) fn is_full(&self) -> bool {
         *self.queued_bytes.borrow() >= FULL_BYTES
     }
 
-    pub(super) async fn until_full(&self) {
+    pub(crate) async fn until_full(&self) {
         drop(self.queued_bytes.subscribe().wait_for(|bytes| *bytes >= FULL_BYTES).await);
     }
 
     /// Does not end if the link has failed while the outbox was full.
-    pub(super) async fn until_room(&self) {
+    pub(crate) async fn until_room(&self) {
         if self.is_full() {
             drop(self.queued_bytes.subscribe().wait_for(|bytes| *bytes < FULL_BYTES).await);
         }
@@ -96,18 +96,18 @@ impl Outbox {
     }
 }
 
-pub(super) struct Inbox {
+pub(crate) struct Inbox {
     reader: LinkReader,
     received: BytesMut,
 }
 
 impl Inbox {
-    pub(super) fn new(reader: LinkReader) -> Self {
+    pub(crate) fn new(reader: LinkReader) -> Self {
         Self { reader, received: BytesMut::new() }
     }
 
     /// The size of the next message, before most of it is in memory; `None` if the link has ended.
-    pub(super) async fn next_bytes(&mut self) -> Option<usize> {
+    pub(crate) async fn next_bytes(&mut self) -> Option<usize> {
         loop {
             match self.received.chunk().try_get_u32_le() {
                 Ok(len) => {
@@ -119,7 +119,7 @@ impl Inbox {
     }
 
     /// The next message; `None` if the link has ended.
-    pub(super) async fn next(&mut self) -> Option<Bytes> {
+    pub(crate) async fn next(&mut self) -> Option<Bytes> {
         let bytes = self.next_bytes().await?;
         if bytes > WRITE_BYTES {
             // With room for the start of the next one, since growing would copy it.

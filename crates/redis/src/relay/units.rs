@@ -108,10 +108,10 @@ impl Sender {
                     put_bytes(out, step.command.name.as_bytes());
                     step.words.iter().for_each(|word| put_bytes(out, word));
                 }
-                Task::Script(call) => {
+                Task::Script(call, rights) => {
                     out.extend([SCRIPT, call.writes.into()]);
                     self.scripts.put(out, &call.script, |out, script| put_bytes(out, &script.source));
-                    self.rights.put(out, &call.rights, put_rights);
+                    self.rights.put(out, rights, put_rights);
                     put_all(out, &call.keys);
                     put_all(out, &call.arguments);
                 }
@@ -126,7 +126,7 @@ impl Sender {
 }
 
 #[derive(Default)]
-pub(super) struct Receiver {
+pub(crate) struct Receiver {
     scripts: Table<Script>,
     rights: Table<Rights>,
 }
@@ -152,13 +152,13 @@ impl Receiver {
                 request.remove(0);
                 Some(Task::Command(Step::new(command, request)))
             }
-            SCRIPT => Some(Task::Script(Arc::new(ScriptCall {
-                writes: rest.try_get_u8().ok()? == 1,
-                script: self.scripts.take(rest, |rest| Script::parse(&take_bytes(rest)?).ok())?,
-                rights: self.rights.take(rest, take_rights)?,
-                keys: take_all(rest)?,
-                arguments: take_all(rest)?,
-            }))),
+            SCRIPT => {
+                let writes = rest.try_get_u8().ok()? == 1;
+                let script = self.scripts.take(rest, |rest| Script::parse(&take_bytes(rest)?).ok())?;
+                let rights = self.rights.take(rest, take_rights)?;
+                let call = ScriptCall { script, keys: take_all(rest)?, arguments: take_all(rest)?, writes };
+                Some(Task::Script(Arc::new(call), rights))
+            }
             REFUSED => Some(Task::Refused(Refusal(take_text(rest)?.into()))),
             _ => None,
         }

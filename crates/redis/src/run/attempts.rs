@@ -23,10 +23,11 @@ use super::execute::{Achieved, Cause, Executed, Execution, Replies, Stopped};
 use super::lanes::Worker;
 use super::progress::Progress;
 use super::reservations::{Earlier, Reservation};
+use super::runner::Runner;
+use super::script_host::{HostedInterpreter, Port};
 use super::serving::Serving;
 use crate::map::{Committed, Map, MapError, Snapshot};
-use crate::script::{self, Interpreter};
-use crate::shared::Shared;
+use crate::script;
 use crate::unit::{Key, Unit};
 
 /// The pause between two checks of the feature level of a new cluster.
@@ -60,7 +61,7 @@ fn kept_after_conflict(units: &[Arc<Unit>], conflicts: usize) -> usize {
 
 /// The attempts to run some units.
 pub(super) struct Run<'a> {
-    shared: &'a Arc<Shared>,
+    runner: &'a Arc<Runner>,
     map: &'a Map,
     /// The units of the next attempt. A failure reduces their number.
     units: &'a [Arc<Unit>],
@@ -101,13 +102,13 @@ fn replied(replies: impl IntoIterator<Item = Replies>) -> Progress {
 
 impl<'a> Run<'a> {
     pub(super) fn new(
-        shared: &'a Arc<Shared>,
+        runner: &'a Arc<Runner>,
         map: &'a Map,
         units: &'a [Arc<Unit>],
         lane: Option<InLane>,
     ) -> Self {
         Self {
-            shared,
+            runner,
             map,
             units,
             all_units: units.len(),
@@ -190,7 +191,7 @@ impl<'a> Run<'a> {
             let needs_check = executed.needs_check(self.units);
             let Executed { achieved, serving, keys, txn, messages, .. } = executed;
             let serving = serving.filter(|serving| !serving.is_empty());
-            let (map, has_changes) = (self.shared.databases.get(executed.database), txn.is_some());
+            let (map, has_changes) = (self.runner.databases.get(executed.database), txn.is_some());
             if let Achieved::Replies(replies) = &achieved {
                 self.keep(replies.len());
             }
@@ -214,7 +215,7 @@ impl<'a> Run<'a> {
 
             // 4. Commit. Without changes, only confirm that what was read is current.
             let committed = match txn {
-                Some(txn) => self.shared.runner.timed(map.commit(txn)).await,
+                Some(txn) => self.runner.timed(map.commit(txn)).await,
                 None if needs_check && !map.are_unchanged(executed.to_verify).await? => Ok(None),
                 None => Ok(Some(LogIndex(0))),
             };
@@ -233,7 +234,7 @@ impl<'a> Run<'a> {
                     continue;
                 }
             };
-            self.shared.runner.kept_ranks.keep(executed.ranks, &revision.into());
+            self.runner.kept_ranks.keep(executed.ranks, &revision.into());
 
             // 6. Reply: first to the blocked commands that the draft has served, then to the units.
             serving.into_iter().for_each(|serving| serving.finish(None));
@@ -257,14 +258,14 @@ impl<'a> Run<'a> {
 
     /// Only a draft checks the limits of the port, so a unit that may exceed them needs one.
     fn is_direct(&self, unit: &Unit) -> bool {
-        let limits = &self.shared.limits;
+        let limits = &self.runner.limits;
         unit.is_direct()
             && unit.bytes() <= limits.write_bytes_max
             && unit.keys().count() <= limits.write_keys_max
     }
 
     fn earlier(&self) -> Earlier {
-        self.shared.runner.reservations.before(self.reservation)
+        self.runner.reservations.before(self.reservation)
     }
 
     /// The first direct unit that writes, and names a reserved key.
@@ -343,7 +344,7 @@ impl<'a> Run<'a> {
             Some(snapshot) => snapshot,
             None => self.map.snapshot(is_fresh).await?,
         };
-        if snapshot.is_at_first_level() && self.writes() && self.shared.cluster.is_starting() {
+        if snapshot.is_at_first_level() && self.writes() && self.runner.server.cluster.is_starting() {
             sleep(LEVEL_PAUSE).await;
             return Ok(None);
         }
@@ -352,7 +353,7 @@ impl<'a> Run<'a> {
 
     /// Commits the messages of a draft of another database than 0, after its changes.
     async fn publish(&self, messages: PackedTxn, has_changes: bool) -> Result<(), MapError> {
-        match self.shared.databases.default_map().commit(messages).await {
+        match self.runner.databases.default_map().commit(messages).await {
             // The changes are committed, so the client must not be told that nothing was applied.
             Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) if has_changes => {
                 Err(MapError::Unknown(refusal.0.into_owned()))
@@ -368,7 +369,7 @@ impl<'a> Run<'a> {
         else {
             return false;
         };
-        !self.shared.runner.of(self.map.database).lanes().claim(lane.worker, keys.to_vec()) && lane.may_yield
+        !self.runner.of(self.map.database).lanes().claim(lane.worker, keys.to_vec()) && lane.may_yield
     }
 
     /// The units before the one that has stopped run without it.
@@ -382,7 +383,7 @@ impl<'a> Run<'a> {
             // Reserved at once, so that it keeps its place before the next units of its lane.
             Cause::Outgrown(size, keys) => {
                 let is_next = self.lane.is_some() && self.units[0].writes();
-                Some(Progress::Outgrown(size, is_next.then(|| self.shared.runner.reservations.reserve(keys))))
+                Some(Progress::Outgrown(size, is_next.then(|| self.runner.reservations.reserve(keys))))
             }
         })
     }
@@ -438,9 +439,9 @@ impl<'a> Run<'a> {
     fn after_conflict(&mut self, keys: Option<Vec<Key>>, deadline: Instant) -> Ending {
         self.conflicts += 1;
         if let Some((lane, keys)) = self.lane.zip(keys) {
-            match self.shared.relay.link() {
+            match self.runner.relay.link() {
                 Some(_) if lane.may_forward => return Some(Progress::BusyElsewhere),
-                None if self.conflicts > 1 => self.shared.relay.announce_busy(keys.into_iter()),
+                None if self.conflicts > 1 => self.runner.relay.announce_busy(keys.into_iter()),
                 _ => {}
             }
         }
@@ -463,13 +464,13 @@ impl<'a> Run<'a> {
         let draft = self
             .map
             .draft(snapshot)
-            .with_subscribers(Arc::clone(&self.shared.broker.counts) as _)
+            .with_subscribers(Arc::clone(&self.runner.server.broker.counts) as _)
             .with_size_max(self.size)
             .with_whole_hashes(self.refused_rows.is_some());
         match (self.lane, self.reservation) {
-            (Some(_), _) => draft.with_kept_ranks(&self.shared.runner.kept_ranks),
+            (Some(_), _) => draft.with_kept_ranks(&self.runner.kept_ranks),
             (None, Some(reservation)) => draft.with_source(|source| reservation.extend_by(source)),
-            (None, None) => draft.with_borrowed_ranks(&self.shared.runner.kept_ranks),
+            (None, None) => draft.with_borrowed_ranks(&self.runner.kept_ranks),
         }
     }
 
@@ -481,7 +482,7 @@ impl<'a> Run<'a> {
         is_fresh: bool,
         predecessors: Option<Vec<Arc<Uncommitted>>>,
     ) -> Drafted {
-        let waiters = &self.shared.runner.of(self.map.database).waiters;
+        let waiters = &self.runner.of(self.map.database).waiters;
         let serves = self.lane.is_some() && self.may_serve && !waiters.lock().is_empty();
         let serving = serves.then(|| Serving::new(waiters.clone()));
         let execution = Execution { serving, earlier: self.earlier(), is_fresh, predecessors };
@@ -496,10 +497,11 @@ impl<'a> Run<'a> {
             return self.map.read_rows(rows, move || execution.run(&units, draft, None)).await;
         }
         // Scripts and large units may take long, so they do not use the threads of reads.
-        let _permit = self.shared.runner.script_threads.acquire().await.expect("it is never closed");
+        let _permit = self.runner.script_threads.acquire().await.expect("it is never closed");
         let (sender, executed) = oneshot::channel();
-        let (shared, runtime) = (Arc::clone(self.shared), Handle::current());
-        let run = move || execution.run(&units, draft, Some(Interpreter::new(shared, runtime)));
+        let (server, databases) = (Arc::clone(&self.runner.server), self.runner.databases.clone());
+        let port = Port { server, databases, runtime: Handle::current() };
+        let run = move || execution.run(&units, draft, Some(HostedInterpreter::new(port)));
         // The client may have disconnected.
         script::spawn(run, |executed| drop(sender.send(executed)));
         executed.await.map_err(|_| MapError::Invalid(Refusal::new("ERR the script or command failed")))

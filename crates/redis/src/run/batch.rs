@@ -14,9 +14,8 @@ use raftmap_redis_data::refusal::KEYS_ARE_BUSY;
 use super::attempts::InLane;
 use super::lanes::{Queued, Worker};
 use super::progress::Progress;
-use super::runner::Job;
+use super::runner::{Job, Runner};
 use crate::map::MapError;
-use crate::shared::Shared;
 use crate::unit::Unit;
 
 /// No further unit joins a request whose arguments have this size.
@@ -51,14 +50,14 @@ pub(super) fn fitting() -> impl FnMut(&Job) -> bool {
 
 /// Ends the jobs that have timed out or belong at the leader. If any remain, returns their units and what their run may
 /// do.
-pub(super) fn prepare(batch: &mut Jobs, shared: &Shared, worker: Worker) -> Option<(Vec<Arc<Unit>>, InLane)> {
+pub(super) fn prepare(batch: &mut Jobs, runner: &Runner, worker: Worker) -> Option<(Vec<Arc<Unit>>, InLane)> {
     let now = Instant::now();
     for Queued { job, .. } in batch.extract_if(.., |queued| queued.job.is_overdue_or_abandoned(now)) {
         let refusals = vec![Err(MapError::Refused(KEYS_ARE_BUSY)); job.units.len()];
         job.end(Progress::Done(refusals));
     }
     // While the leader runs a large unit, it takes all writes.
-    if shared.relay.forwards_all() {
+    if runner.relay.forwards_all() {
         let forwarded = batch.extract_if(.., |queued| queued.job.may_forward);
         forwarded.for_each(|queued| queued.job.end(Progress::BusyElsewhere));
     }
@@ -82,7 +81,7 @@ pub(super) fn split_off(batch: &mut Jobs, mut units: usize) -> Jobs {
 }
 
 /// Tells the jobs what has become of their units. Returns those that have not run.
-pub(super) fn conclude(mut batch: Jobs, progress: Progress, shared: &Shared, database: usize) -> Jobs {
+pub(super) fn conclude(mut batch: Jobs, progress: Progress, runner: &Runner, database: usize) -> Jobs {
     match progress {
         Progress::Done(results) => {
             let (rest, mut results) = (split_off(&mut batch, results.len()), results.into_iter());
@@ -102,7 +101,7 @@ pub(super) fn conclude(mut batch: Jobs, progress: Progress, shared: &Shared, dat
         // Another server writes the same keys. Once they are marked as busy, clients forward their units to the leader.
         Progress::BusyElsewhere => {
             for Queued { job, .. } in batch.extract_if(.., |queued| queued.job.may_forward) {
-                shared.relay.note_busy(job.units.iter().flat_map(|unit| unit.lane_keys(database)));
+                runner.relay.note_busy(job.units.iter().flat_map(|unit| unit.lane_keys(database)));
                 job.end(Progress::BusyElsewhere);
             }
         }

@@ -10,10 +10,10 @@ use tokio::sync::{Notify, oneshot};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::runner::Runner;
 use super::serving::{SharedWaiters, Waiter};
 use super::{Origin, run_one};
 use crate::map::Map;
-use crate::shared::Shared;
 use crate::unit::{Task, Unit, UnitResult, WaiterId};
 
 /// The pause before waiters are woken again, if that has failed.
@@ -22,20 +22,21 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// which the workers of a busy queue mostly save.
 const FIRST_DELAY: Duration = Duration::from_millis(250);
 
-async fn follow(shared: Arc<Shared>, database: usize, key: Bytes) {
-    let (map, keys) = (shared.databases.get(database), [key]);
+async fn follow(runner: Arc<Runner>, database: usize, key: Bytes) {
+    let (map, keys) = (runner.databases.get(database), [key]);
     let changes = map.changes(&keys);
     loop {
         // Boxed, so that the task is small while it waits.
-        Box::pin(wake(&shared, map, &keys)).await;
+        Box::pin(wake(&runner, map, &keys)).await;
         changes.next().await;
     }
 }
 
-async fn wake(shared: &Arc<Shared>, map: &Map, keys: &[Bytes]) {
-    let unit =
-        Arc::new(Unit::of(Task::Wake { keys: keys.to_vec(), new: None }).charged_to(&shared.claim(None)));
-    while run_one(shared, map, &unit, Origin::Server).await.is_err() {
+async fn wake(runner: &Arc<Runner>, map: &Map, keys: &[Bytes]) {
+    let unit = Arc::new(
+        Unit::of(Task::Wake { keys: keys.to_vec(), new: None }).charged_to(&runner.server.claim(None)),
+    );
+    while run_one(runner, map, &unit, Origin::Server).await.is_err() {
         unit.release_memory();
         sleep(RETRY_PAUSE).await;
     }
@@ -93,23 +94,22 @@ impl Served {
 /// Queues a command that takes an element, or entries of a group, at once, and runs it as soon as it finds some. After
 /// `leave`, the result is `None`, unless it has taken something. Calls `found_nothing` when it begins to wait.
 pub(crate) fn wait_here<F: FnOnce()>(
-    shared: &Arc<Shared>,
+    runner: &Arc<Runner>,
     database: usize,
     unit: &Arc<Unit>,
     wait: &Wait,
     leave: CancellationToken,
     found_nothing: F,
 ) -> impl Future<Output = UnitResult> + use<F> {
-    let (place, served) = Place::take(&shared.runner.of(database).waiters, unit, wait);
-    let (shared, keys) = (Arc::clone(shared), wait.keys.clone());
+    let (place, served) = Place::take(&runner.of(database).waiters, unit, wait);
+    let (runner, keys) = (Arc::clone(runner), wait.keys.clone());
     let delay = wait.timeout.map_or(FIRST_DELAY, |time| FIRST_DELAY.min(time / 2));
     served.or(async move {
-        let (place, map, watched) =
-            (place, shared.databases.get(database), &shared.runner.of(database).watched);
-        let start = |key| tokio::spawn(follow(Arc::clone(&shared), database, key));
+        let (place, map, watched) = (place, runner.databases.get(database), &runner.of(database).watched);
+        let start = |key| tokio::spawn(follow(Arc::clone(&runner), database, key));
         // However short its time is, it takes what is there.
         let first =
-            || run_one(&shared, map, &place.first, Origin::Server).inspect(|_| place.first.release_memory());
+            || run_one(&runner, map, &place.first, Origin::Server).inspect(|_| place.first.release_memory());
         if !place.is_behind_others {
             first().await?;
         }
@@ -120,7 +120,7 @@ pub(crate) fn wait_here<F: FnOnce()>(
             first().await?;
         }
         while leave.run_until_cancelled(place.missed.notified()).await.is_some() {
-            leave.run_until_cancelled(wake(&shared, map, &keys)).await;
+            leave.run_until_cancelled(wake(&runner, map, &keys)).await;
         }
         Ok(None)
     })

@@ -14,10 +14,10 @@ use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::timers::Action;
 
 use super::reservations::{Earlier, Reserved};
+use super::script_host::HostedInterpreter;
 use super::serving::Serving;
 use crate::map::MapError;
 use crate::memory::Claim;
-use crate::script::Interpreter;
 use crate::unit::{Key, Task, Unit, lane_key, write_receipt};
 
 /// No further unit joins a draft that has reached one of these limits. They keep a transaction within one log
@@ -144,7 +144,7 @@ impl Execution {
         mut self,
         units: &[Arc<Unit>],
         mut draft: Draft,
-        mut interpreter: Option<Interpreter>,
+        mut interpreter: Option<HostedInterpreter>,
     ) -> Result<Executed, Stopped> {
         let (began, database, mut overlap) = (Instant::now(), draft.database(), Overlap::default());
         let (mut replies, mut reply_bytes) = (Vec::with_capacity(units.len()), 0);
@@ -218,7 +218,7 @@ impl Execution {
         &mut self,
         (unit, task): (&Unit, &Task),
         mut draft: Draft,
-        interpreter: &mut Option<Interpreter>,
+        interpreter: &mut Option<HostedInterpreter>,
         replies: &mut Vec<Reply>,
     ) -> Result<Draft, MapError> {
         match task {
@@ -228,10 +228,10 @@ impl Execution {
             }
             Task::Command(step) => step.run(&mut draft, unit.needs_receipt, replies),
             Task::Refused(refusal) => replies.push(Reply::Error(refusal.0.clone())),
-            Task::Script(call) => {
+            Task::Script(call, rights) => {
                 let interpreter = interpreter.as_mut().expect("units with scripts have an interpreter");
                 let (reply, undo);
-                (reply, draft, undo) = interpreter.run(call, draft, unit.needs_receipt)?;
+                (reply, draft, undo) = interpreter.run(call, rights, draft, unit.needs_receipt)?;
                 replies.push(reply);
                 replies.extend(undo.and_then(|undo| write_receipt(&mut draft, &undo)));
             }

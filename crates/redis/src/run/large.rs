@@ -15,8 +15,8 @@ use super::attempts::Run;
 use super::execute::REPORTED_KEYS_MAX;
 use super::progress::Progress;
 use super::reservations::{Reservation, Reserved};
+use super::runner::Runner;
 use crate::map::Map;
-use crate::shared::Shared;
 use crate::unit::{Unit, UnitResult};
 
 /// The workers of a queue get this time between two large units.
@@ -42,18 +42,18 @@ async fn wait_for_turn<'a>(
 
 /// Returns the one result.
 pub(super) async fn run(
-    shared: &Arc<Shared>,
+    runner: &Arc<Runner>,
     map: &Map,
     unit: &Arc<Unit>,
     (mut size, mut reservation): (Size, Option<Reservation>),
     may_forward: bool,
 ) -> Vec<UnitResult> {
-    let (units, runner) = (std::slice::from_ref(unit), &shared.runner);
+    let units = std::slice::from_ref(unit);
     let may_conflict = unit.writes() && !unit.is_blind();
     let needs_leader = may_conflict && map.takes_large_writes();
     // A follower has no memory for a large draft of its own while it applies one of the leader.
     let prefers_leader = unit.writes() && size == Size::Large && map.takes_large_writes();
-    if let Some(link) = shared.relay.link().filter(|_| (needs_leader || prefers_leader) && may_forward) {
+    if let Some(link) = runner.relay.link().filter(|_| (needs_leader || prefers_leader) && may_forward) {
         reservation = None;
         if let Some(results) = link.run(map.database, units).await {
             return results;
@@ -61,7 +61,7 @@ pub(super) async fn run(
     }
     let named = || unit.lane_keys(map.database).take(REPORTED_KEYS_MAX);
     let reservation = reservation.or_else(|| may_conflict.then(|| runner.reservations.reserve(named())));
-    let _gathering = needs_leader.then(|| shared.relay.gather_writes());
+    let _gathering = needs_leader.then(|| runner.relay.gather_writes());
     // Otherwise it would only find out at its end that it must wait.
     let earlier = runner.reservations.before(reservation.as_ref());
     let mut awaited = may_conflict.then(|| named().find_map(|key| earlier.of_key(key))).flatten();
@@ -79,7 +79,7 @@ pub(super) async fn run(
             return vec![Err(error)];
         }
         loop {
-            match Run::new(shared, map, units, None).with_size(size, reservation.as_ref()).finish().await {
+            match Run::new(runner, map, units, None).with_size(size, reservation.as_ref()).finish().await {
                 Progress::Done(results) => return results,
                 // It keeps its turn, so that it waits for nothing once it has the memory.
                 Progress::LacksMemory(bytes) => match unit.wait_for_memory(bytes).await {

@@ -6,8 +6,9 @@
 //! | `overlap`, `chain`, `commit_time` | lets the next batch run before the last one is committed |
 //! | `large`, `reservations` | units that run alone, and whose keys others wait for |
 //! | `attempts`, `progress` | runs them, until their transaction is committed |
-//! | `execute` | runs them on a draft |
+//! | `execute`, `script_host` | runs them on a draft |
 //! | `waiters`, `serving`, `blocked`, `watched` | commands that wait for items |
+//! | `forwarded`, `upkeep` | units that come from followers, and from timers |
 
 mod attempts;
 mod batch;
@@ -15,15 +16,18 @@ mod blocked;
 mod chain;
 mod commit_time;
 mod execute;
+mod forwarded;
 mod lanes;
 mod large;
 mod overlap;
 mod progress;
 mod reservations;
 mod runner;
+mod script_host;
 mod serving;
 #[cfg(test)]
 mod simulation;
+pub(crate) mod upkeep;
 mod waiters;
 mod watched;
 
@@ -38,12 +42,12 @@ use tokio::sync::oneshot;
 use self::attempts::Run;
 use self::batch::{Jobs, within_size};
 pub(crate) use self::blocked::wait_here;
+pub(crate) use self::forwarded::accept;
 use self::lanes::Worker;
 use self::progress::Progress;
 use self::runner::Job;
 pub(crate) use self::runner::Runner;
 use crate::map::{Map, MapError, Snapshot};
-use crate::shared::Shared;
 use crate::unit::{Unit, UnitResult};
 
 /// Where units come from.
@@ -58,7 +62,7 @@ pub(crate) enum Origin {
 /// Runs a prefix of `units`, in order and in one step, and returns its results. It has at least one unit. The
 /// remaining ones have had no effect: call this again for them. Units that only read can begin on a fresh `snapshot`.
 pub(crate) async fn run(
-    shared: &Arc<Shared>,
+    runner: &Arc<Runner>,
     map: &Map,
     units: &[Arc<Unit>],
     origin: Origin,
@@ -69,7 +73,7 @@ pub(crate) async fn run(
         || units.iter().flat_map(|unit| unit.steps()).any(|step| step.command.is_new_at_level_15());
     let may_forward = origin == Origin::Client && (!has_new_command() || map.takes_large_writes());
     loop {
-        match run_once(shared, map, units, may_forward, snapshot.take()).await {
+        match run_once(runner, map, units, may_forward, snapshot.take()).await {
             Progress::Done(results) => return results,
             Progress::Waits(reserved) => {
                 units[0].release_memory();
@@ -82,7 +86,7 @@ pub(crate) async fn run(
             }
             // Boxed, so that the future of small units is small.
             Progress::Outgrown(size, reservation) => {
-                return Box::pin(large::run(shared, map, &units[0], (size, reservation), may_forward)).await;
+                return Box::pin(large::run(runner, map, &units[0], (size, reservation), may_forward)).await;
             }
             Progress::Yielded | Progress::BusyElsewhere => {}
         }
@@ -90,7 +94,7 @@ pub(crate) async fn run(
 }
 
 async fn run_once(
-    shared: &Arc<Shared>,
+    runner: &Arc<Runner>,
     map: &Map,
     units: &[Arc<Unit>],
     may_forward: bool,
@@ -98,7 +102,7 @@ async fn run_once(
 ) -> Progress {
     let (database, writes) = (map.database, units.iter().any(|unit| unit.writes()));
     let keys = || units.iter().flat_map(|unit| unit.lane_keys(database));
-    if let Some(link) = (writes && may_forward).then(|| shared.relay.link_for(keys())).flatten()
+    if let Some(link) = (writes && may_forward).then(|| runner.relay.link_for(keys())).flatten()
         && let Some(results) = link.run(database, units).await
     {
         return Progress::Done(results);
@@ -106,12 +110,12 @@ async fn run_once(
     if let size @ (Size::Medium | Size::Large) = units[0].size() {
         return Progress::Outgrown(size, None);
     }
-    let run_alone = || Run::new(shared, map, units, None).with_snapshot(snapshot).finish();
+    let run_alone = || Run::new(runner, map, units, None).with_snapshot(snapshot).finish();
     if !writes {
         return run_alone().await;
     }
     let results = {
-        let mut lanes = shared.runner.of(database).lanes();
+        let mut lanes = runner.of(database).lanes();
         let job = || {
             let ((results, receiver), deadline) = (oneshot::channel(), Instant::now() + map.timeout);
             (
@@ -137,7 +141,7 @@ async fn run_once(
             let (job, results) = job();
             lanes
                 .submit(keys().collect(), job)
-                .map(|worker| tokio::spawn(work(Arc::clone(shared), database, worker)));
+                .map(|worker| tokio::spawn(work(Arc::clone(runner), database, worker)));
             Some(results)
         }
     };
@@ -149,26 +153,26 @@ async fn run_once(
     }
 }
 
-pub(crate) async fn run_one(shared: &Arc<Shared>, map: &Map, unit: &Arc<Unit>, origin: Origin) -> UnitResult {
-    run(shared, map, std::slice::from_ref(unit), origin, None).await.swap_remove(0)
+pub(crate) async fn run_one(runner: &Arc<Runner>, map: &Map, unit: &Arc<Unit>, origin: Origin) -> UnitResult {
+    run(runner, map, std::slice::from_ref(unit), origin, None).await.swap_remove(0)
 }
 
 /// Runs the batches of a lane, until it is empty or another worker takes over.
-async fn work(shared: Arc<Shared>, database: usize, worker: Worker) {
-    let (map, mut unfinished, mut may_overlap) = (shared.databases.get(database), Vec::new(), true);
+async fn work(runner: Arc<Runner>, database: usize, worker: Worker) {
+    let (map, mut unfinished, mut may_overlap) = (runner.databases.get(database), Vec::new(), true);
     loop {
         let rest = std::mem::take(&mut unfinished);
-        let jobs = shared.runner.of(database).lanes().next(worker, rest, batch::fitting());
+        let jobs = runner.of(database).lanes().next(worker, rest, batch::fitting());
         if jobs.is_empty() {
             return;
         }
-        if may_overlap && shared.runner.long_commit_time().is_some() && map.takes_predecessors() {
+        if may_overlap && runner.long_commit_time().is_some() && map.takes_predecessors() {
             // Boxed, so that the task is small between near servers.
-            let run = Box::pin(overlap::run(&shared, map, worker, jobs));
+            let run = Box::pin(overlap::run(&runner, map, worker, jobs));
             may_overlap = AssertUnwindSafe(run).catch_unwind().await.unwrap_or(false);
         } else {
             // The program exits on a panic. In an embedded server, only the jobs of this batch fail.
-            let run = run_batch(&shared, map, worker, jobs);
+            let run = run_batch(&runner, map, worker, jobs);
             unfinished = AssertUnwindSafe(run).catch_unwind().await.unwrap_or_default();
             may_overlap = true;
         }
@@ -176,8 +180,8 @@ async fn work(shared: Arc<Shared>, database: usize, worker: Worker) {
 }
 
 /// Runs a batch until it is committed. Returns the jobs that have not run.
-async fn run_batch(shared: &Arc<Shared>, map: &Map, worker: Worker, mut jobs: Jobs) -> Jobs {
-    let Some((units, lane)) = batch::prepare(&mut jobs, shared, worker) else { return jobs };
-    let progress = Run::new(shared, map, within_size(&units), Some(lane)).finish().await;
-    batch::conclude(jobs, progress, shared, map.database)
+async fn run_batch(runner: &Arc<Runner>, map: &Map, worker: Worker, mut jobs: Jobs) -> Jobs {
+    let Some((units, lane)) = batch::prepare(&mut jobs, runner, worker) else { return jobs };
+    let progress = Run::new(runner, map, within_size(&units), Some(lane)).finish().await;
+    batch::conclude(jobs, progress, runner, map.database)
 }

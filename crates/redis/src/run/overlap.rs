@@ -23,9 +23,9 @@ use super::chain::{Chain, Flight};
 use super::execute::{Achieved, Executed, Replies};
 use super::lanes::Worker;
 use super::progress::Progress;
+use super::runner::Runner;
 use super::serving::Serving;
 use crate::map::{Map, MapError};
-use crate::shared::Shared;
 use crate::unit::{Key, Unit};
 
 /// The lane releases keys after so many batches, since that looks at all keys in flight.
@@ -55,7 +55,7 @@ enum Start {
 }
 
 struct Overlapping<'a> {
-    shared: &'a Arc<Shared>,
+    runner: &'a Arc<Runner>,
     map: &'a Map,
     worker: Worker,
     chain: Chain<Held>,
@@ -65,8 +65,8 @@ struct Overlapping<'a> {
 
 /// Runs a batch and those that follow, until none is in flight. Jobs that have not run are back in the lane. Returns
 /// whether the next batch may overlap with others, too.
-pub(super) async fn run(shared: &Arc<Shared>, map: &Map, worker: Worker, first: Jobs) -> bool {
-    let mut lane = Overlapping { shared, map, worker, chain: Chain::new(), outcomes: FuturesOrdered::new() };
+pub(super) async fn run(runner: &Arc<Runner>, map: &Map, worker: Worker, first: Jobs) -> bool {
+    let mut lane = Overlapping { runner, map, worker, chain: Chain::new(), outcomes: FuturesOrdered::new() };
     let (mut next, mut batches) = (Some(first), 0_usize);
     while let Some(batch) = next {
         lane.start(batch).await;
@@ -114,7 +114,7 @@ async fn draft(
 impl<'a> Overlapping<'a> {
     fn put_back(&self, jobs: Jobs) {
         if !jobs.is_empty() {
-            self.shared.runner.of(self.map.database).lanes().put_back(self.worker, jobs);
+            self.runner.of(self.map.database).lanes().put_back(self.worker, jobs);
         }
     }
 
@@ -131,12 +131,12 @@ impl<'a> Overlapping<'a> {
     fn release_keys(&self) {
         let running = self.chain.held().flat_map(|held| &held.jobs);
         let claimed = self.chain.held().flat_map(|held| &held.claimed).copied();
-        self.shared.runner.of(self.map.database).lanes().release(self.worker, running, claimed);
+        self.runner.of(self.map.database).lanes().release(self.worker, running, claimed);
     }
 
     async fn start(&mut self, mut jobs: Jobs) {
-        let Some((units, lane)) = batch::prepare(&mut jobs, self.shared, self.worker) else { return };
-        let run = Run::new(self.shared, self.map, within_size(&units), Some(lane));
+        let Some((units, lane)) = batch::prepare(&mut jobs, self.runner, self.worker) else { return };
+        let run = Run::new(self.runner, self.map, within_size(&units), Some(lane));
         // The program exits on a panic. In an embedded server, only the jobs of this batch fail.
         let mut drafting =
             pin!(AssertUnwindSafe(draft(run, self.map, self.chain.drafts(), self.names())).catch_unwind());
@@ -156,7 +156,7 @@ impl<'a> Overlapping<'a> {
                 self.run_again(jobs);
             }
             Ok(Start::Ended(progress)) => {
-                self.put_back(batch::conclude(jobs, progress, self.shared, self.map.database));
+                self.put_back(batch::conclude(jobs, progress, self.runner, self.map.database));
             }
             Err(_panic) => {}
         }
@@ -167,7 +167,7 @@ impl<'a> Overlapping<'a> {
         let Executed { achieved: Achieved::Replies(replies), changes: Some(changes), .. } = executed else {
             unreachable!("the draft may overlap")
         };
-        let (units, map, runner) = (&units[..replies.len()], self.map, &self.shared.runner);
+        let (units, map, runner) = (&units[..replies.len()], self.map, self.runner);
         self.put_back(batch::split_off(&mut jobs, units.len()));
         let serving = executed.serving.filter(|serving| !serving.is_empty());
         let names_all_keys = serving.is_none() && units.iter().all(|unit| unit.names_all_keys());
@@ -212,12 +212,12 @@ impl<'a> Overlapping<'a> {
             serving.finish(error.as_ref());
         }
         let results = replies.into_iter().map(|replies| error.clone().map_or(Ok(replies), Err)).collect();
-        self.put_back(batch::conclude(jobs, Progress::Done(results), self.shared, self.map.database));
+        self.put_back(batch::conclude(jobs, Progress::Done(results), self.runner, self.map.database));
     }
 
     /// Lands flights until there is a batch to follow them. `None`: all have landed.
     async fn next_batch(&mut self) -> Option<Jobs> {
-        let (runner, database, worker) = (&self.shared.runner, self.map.database, self.worker);
+        let (runner, database, worker) = (self.runner, self.map.database, self.worker);
         while !self.chain.is_empty() {
             let opens_at = runner.long_commit_time().and_then(|time| self.chain.opens_at(time));
             let more = async move {

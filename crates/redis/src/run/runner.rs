@@ -1,9 +1,11 @@
-//! What runs compete for: lanes, reservations, waiters, memory, and the threads of scripts.
+//! The parts of the port that runs use, and what they compete for: lanes, reservations, waiters, memory, and the
+//! threads of scripts.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use raftmap_redis_data::draft::KeptRanks;
+use raftmap_redis_data::limits::Limits;
 use raftmap_redis_data::source::DATABASES;
 use tokio::sync::{Semaphore, oneshot};
 
@@ -13,6 +15,9 @@ use super::progress::Progress;
 use super::reservations::Reservations;
 use super::serving::SharedWaiters;
 use super::watched::WatchedKeys;
+use crate::map::databases::Databases;
+use crate::relay::Relay;
+use crate::server::Server;
 use crate::unit::Unit;
 
 /// The maximum number of threads that run scripts, with ample memory. A small script does not claim its memory.
@@ -22,7 +27,11 @@ const MEDIUM_UNITS_MAX: usize = 2;
 
 /// What the runs of all connections share.
 pub(crate) struct Runner {
-    databases: [OfDatabase; DATABASES],
+    pub(super) server: Arc<Server>,
+    pub(super) databases: Databases,
+    pub(super) relay: Arc<Relay>,
+    pub(super) limits: Limits,
+    of_databases: [OfDatabase; DATABASES],
     pub(super) kept_ranks: Arc<KeptRanks>,
     pub(super) script_threads: Semaphore,
     pub(super) reservations: Arc<Reservations>,
@@ -64,14 +73,18 @@ impl Job {
 }
 
 impl Runner {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(server: Arc<Server>, databases: Databases, relay: Arc<Relay>, limits: Limits) -> Self {
         let new = |_| OfDatabase {
             lanes: Mutex::new(Lanes::new()),
             waiters: SharedWaiters::new(),
             watched: WatchedKeys::default(),
         };
         Self {
-            databases: std::array::from_fn(new),
+            server,
+            databases,
+            relay,
+            limits,
+            of_databases: std::array::from_fn(new),
             kept_ranks: Arc::new(KeptRanks::new(raftmap::memory::scaled(KeptRanks::FULL_BYTES))),
             script_threads: Semaphore::new(raftmap::memory::scaled(SCRIPT_THREADS_MAX)),
             reservations: Arc::default(),
@@ -82,7 +95,7 @@ impl Runner {
     }
 
     pub(super) fn of(&self, database: usize) -> &OfDatabase {
-        &self.databases[database]
+        &self.of_databases[database]
     }
 
     /// See [`CommitTime::if_long`].

@@ -4,7 +4,6 @@ use std::sync::Arc;
 
 use aws_lc_rs::digest;
 use bytes::Bytes;
-use raftmap::users::Rights;
 
 use super::header::Header;
 use crate::refusal::Refusal;
@@ -45,7 +44,6 @@ pub(crate) struct Call {
     pub(crate) script: Arc<Script>,
     pub(crate) keys: Vec<Bytes>,
     pub(crate) arguments: Vec<Bytes>,
-    pub(crate) rights: Arc<Rights>,
     /// Whether it may change keys.
     pub(crate) writes: bool,
 }

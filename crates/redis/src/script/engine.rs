@@ -1,27 +1,26 @@
 //! Creates Lua engines, and runs scripts in them.
 
+use std::any::Any;
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value};
-use raftmap::users::Rights;
-use tokio::runtime::Handle;
 
 use super::call::{Call, Script, hash};
 use super::deadline::Work;
 use super::header::Header;
+use super::host::Host;
 use super::tables::{build, sequence};
 use super::values::to_reply;
 use super::{bits, budget, host, json, pack, structs};
 use crate::draft::Draft;
-use crate::map::MapError;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::request::Request;
-use crate::shared::Shared;
 
 /// The maximum number of engines that a thread keeps, and the memory that each may use between runs.
 const KEPT_MAX: usize = 32;
@@ -38,14 +37,12 @@ thread_local! {
 /// script take much longer than most scripts run, so the runs of one script by one user share it. If they have changed a
 /// library or a global variable, the next batch gets a new one.
 pub(crate) struct Interpreter {
-    shared: Arc<Shared>,
-    runtime: Handle,
     engines: Vec<Loaded>,
 }
 
 /// An engine with a compiled script.
 struct Loaded {
-    of: (Arc<Script>, Arc<Rights>),
+    of: (Arc<Script>, Arc<dyn Any>),
     script: Function,
     lua: Lua,
     /// Whether it has run in this batch.
@@ -53,25 +50,28 @@ struct Loaded {
 }
 
 impl Interpreter {
-    pub(crate) fn new(shared: Arc<Shared>, runtime: Handle) -> Self {
+    /// Takes the engines that this thread has kept. It gets them back on drop.
+    pub(crate) fn of_this_thread() -> Self {
         drop_changed_engines();
-        Self { shared, runtime, engines: KEPT.take() }
+        Self { engines: KEPT.take() }
     }
 
-    /// Runs a script. Returns its reply, and the draft with its changes.
+    /// Runs a script. Returns its reply, the draft with its changes and, if `needs_undo`, the request that reverts a
+    /// script that only pops. Fails if the script is stopped.
     pub(crate) fn run(
         &mut self,
         call: &Arc<Call>,
+        host: Rc<dyn Host>,
         draft: Draft,
         needs_undo: bool,
-    ) -> Result<(Reply, Draft, Option<Request>), MapError> {
+    ) -> Result<(Reply, Draft, Option<Request>), Refusal> {
         let _budget = budget::begin(draft.limits());
-        let loaded = match self.load(call) {
+        let loaded = match self.load(call, host.user()) {
             Ok(loaded) => loaded,
             Err(refusal) => return Ok((Reply::Error(refusal.0), draft, None)),
         };
         let run = || evaluate(&loaded.lua, &loaded.script, call);
-        let result = host::with_script(draft, (&self.shared, &self.runtime), (call, needs_undo), run)?;
+        let result = host::with_script(draft, host, (call, needs_undo), run)?;
         let is_small = || loaded.lua.used_memory() <= KEPT_BYTES_MAX;
         // A stop can leave an engine that fails at every instruction.
         if budget::stopped().is_none() && (is_small() || (loaded.lua.gc_collect().is_ok() && is_small())) {
@@ -81,9 +81,9 @@ impl Interpreter {
         Ok(result)
     }
 
-    fn load(&mut self, call: &Call) -> Result<Loaded, Refusal> {
-        let is_same = |Loaded { of: (script, rights), .. }: &Loaded| {
-            Arc::ptr_eq(rights, &call.rights)
+    fn load(&mut self, call: &Call, user: Arc<dyn Any>) -> Result<Loaded, Refusal> {
+        let is_same = |Loaded { of: (script, owner), .. }: &Loaded| {
+            Arc::ptr_eq(owner, &user)
                 && (Arc::ptr_eq(script, &call.script) || script.source == call.script.source)
         };
         if let Some(index) = self.engines.iter().rposition(is_same) {
@@ -91,7 +91,7 @@ impl Interpreter {
             json::reset(&loaded.lua).map_err(no_engine)?;
             return Ok(loaded);
         }
-        let (lua, of) = (engine().map_err(no_engine)?, (Arc::clone(&call.script), Arc::clone(&call.rights)));
+        let (lua, of) = (engine().map_err(no_engine)?, (Arc::clone(&call.script), user));
         Ok(Loaded { of, script: compile(&lua, &call.script.code)?, lua, is_used: false })
     }
 }

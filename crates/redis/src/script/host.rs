@@ -1,12 +1,13 @@
 //! What a running script can call: the commands of Redis, on its draft.
 
+use std::any::Any;
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
-use tokio::runtime::Handle;
 
 use super::budget;
 use super::call::Call;
@@ -15,25 +16,30 @@ use super::progress::Progress;
 use super::tables::build;
 use super::values::from_reply;
 use crate::command::{self, Command, ConnectionCommand, Run};
-use crate::databases::none_selected;
 use crate::draft::Draft;
-use crate::info::info;
-use crate::map::MapError;
 use crate::number::format_double;
-use crate::pubsub::{self, Numbers};
 use crate::refusal::Refusal;
 use crate::reply::{OK, Reply, Version};
 use crate::request::Request;
-use crate::scan::{self, KeyFilter};
-use crate::sentinel::ClientRoute;
-use crate::server;
-use crate::shared::Shared;
-use crate::source::database_of;
+use crate::source::{database_of, none_selected};
 
-/// A script can list this many keys at once, or as many as it may use if that is more.
-const LISTED_KEYS_MIN: usize = 1 << 20;
-/// How often `RANDOMKEY` looks for a key that the script has not deleted.
-const RANDOM_ATTEMPTS_MAX: usize = 100;
+/// What one run of a script needs from its server.
+pub(crate) trait Host {
+    /// Stands for the user. Runs share an engine only if this is the same allocation.
+    fn user(&self) -> Arc<dyn Any>;
+
+    /// Checks that the user may run a command in a database.
+    fn check_rights(&self, database: usize, command: &Command, words: &[Bytes]) -> Result<(), Refusal>;
+
+    /// Checks that the server is below its `maxmemory`.
+    fn check_memory(&self) -> Result<(), Refusal>;
+
+    /// Runs a command that needs more than the draft, such as `INFO` or `SCAN`.
+    fn run(&self, command: ConnectionCommand, words: &[Bytes], draft: &Draft) -> Result<Reply, Refusal>;
+
+    /// Whether [`Self::run`] has met an error that ends the script, even if the script catches it.
+    fn has_failed(&self) -> bool;
+}
 
 /// The state of the running script, which its functions use.
 struct Running {
@@ -43,13 +49,10 @@ struct Running {
     others: Vec<Draft>,
     /// Whether the last `SELECT` failed. Then other commands do, too.
     is_select_refused: bool,
-    shared: Arc<Shared>,
+    host: Rc<dyn Host>,
     call: Arc<Call>,
-    runtime: Handle,
     /// The protocol version of replies, which `redis.setresp` changes.
     version: Version,
-    /// An error that ends the run, whatever the script returns.
-    error: Option<MapError>,
     progress: Progress,
     has_written: bool,
     pop: Pop,
@@ -63,21 +66,19 @@ thread_local! {
 /// `needs_undo`, the request that reverts a [pop](super::pop).
 pub(super) fn with_script(
     draft: Draft,
-    (shared, runtime): (&Arc<Shared>, &Handle),
+    host: Rc<dyn Host>,
     (call, needs_undo): (&Arc<Call>, bool),
     run: impl FnOnce() -> Result<Reply, Refusal>,
-) -> Result<(Reply, Draft, Option<Request>), MapError> {
+) -> Result<(Reply, Draft, Option<Request>), Refusal> {
     let database = draft.database();
     let progress = Progress::new(draft.len(), draft.limits().write_keys_max);
     RUNNING.replace(Some(Running {
         draft,
         others: Vec::new(),
         is_select_refused: false,
-        shared: Arc::clone(shared),
+        host,
         call: Arc::clone(call),
-        runtime: runtime.clone(),
         version: Version::Two,
-        error: None,
         progress,
         has_written: false,
         pop: if needs_undo { Pop::Possible } else { Pop::RuledOut },
@@ -89,9 +90,8 @@ pub(super) fn with_script(
         return Ok((Reply::Null, running.draft, None));
     }
     running.select(database);
-    let Running { draft, others, error, pop, .. } = running;
-    error.map_or(Ok(()), Err)?;
-    let reply = reply.map_err(MapError::Invalid)?;
+    let Running { draft, others, pop, .. } = running;
+    let reply = reply?;
     let undo = pop.undo(call, &reply).filter(|_| others.is_empty());
     Ok((reply, draft.combine(others), undo))
 }
@@ -162,7 +162,7 @@ impl Running {
         if self.draft.len() > 0 && self.others.iter().any(|other| other.len() > 0) {
             self.draft.refuse(Refusal::new("ERR a script can only use keys of one database"));
         }
-        if self.error.is_some() || self.draft.check().is_err() {
+        if self.host.has_failed() || self.draft.check().is_err() {
             budget::stop("ERR the script cannot continue");
         }
         let reply = outcome?;
@@ -184,41 +184,23 @@ impl Running {
         }
         // As in Redis, a script that has begun to write can finish.
         if command.grows && !self.has_written && !self.call.script.header.allows_oom {
-            self.shared.server.check_memory()?;
+            self.host.check_memory()?;
         }
-        let connection_command = match command.run {
-            Run::Draft(_) => return self.pop.run(command, words, &mut self.draft),
-            Run::Connection(connection_command) => connection_command,
-        };
-        match connection_command {
-            ConnectionCommand::Ping => server::ping(words),
-            ConnectionCommand::PubSub => {
-                pubsub::report(&self.shared.broker.counts, words, &self.call.rights, Numbers::OfCluster)
-            }
-            ConnectionCommand::Echo => Ok(Reply::Bulk(words[0].clone())),
-            ConnectionCommand::Time => Ok(server::time()),
-            ConnectionCommand::Info => {
-                let route = ClientRoute::new(None, self.shared.server.address());
-                Ok(self.runtime.block_on(info(&self.shared, &route, words)))
-            }
-            ConnectionCommand::Select => {
+        match command.run {
+            Run::Draft(_) => self.pop.run(command, words, &mut self.draft),
+            Run::Connection(ConnectionCommand::Select) => {
                 let database = database_of(&words[0]);
                 self.is_select_refused = database.is_err();
                 self.select(database?);
                 Ok(OK)
             }
-            ConnectionCommand::Keys
-            | ConnectionCommand::Scan
-            | ConnectionCommand::DbSize
-            | ConnectionCommand::RandomKey => self.find_keys(connection_command, words),
-            _ => Err(Refusal("ERR This Redis command is not allowed from script".into())),
+            Run::Connection(other) => self.host.run(other, words, &self.draft),
         }
     }
 
     /// Checks the rights in the selected database.
     fn check_rights(&self, command: &Command, words: &[Bytes]) -> Result<(), Refusal> {
-        let map = self.shared.databases.get(self.draft.database());
-        map.check_rights(&self.call.rights, command, words)
+        self.host.check_rights(self.draft.database(), command, words)
     }
 
     /// Selects a database for the following commands of the script.
@@ -232,74 +214,5 @@ impl Running {
             selected.take_over_messages(&mut self.draft);
             self.others.push(std::mem::replace(&mut self.draft, selected));
         }
-    }
-
-    /// Runs a command that lists keys. Reads them from the map, and applies the script's uncommitted changes.
-    fn find_keys(&mut self, of: ConnectionCommand, words: &[Bytes]) -> Result<Reply, Refusal> {
-        let (shared, rights) = (Arc::clone(&self.shared), Arc::clone(&self.call.rights));
-        let map = shared.databases.get(self.draft.database());
-        let (client, cursors, rights) = (&map.client, &shared.cursors, map.rights(&rights));
-        let (cursor, count, filter) = match of {
-            ConnectionCommand::Scan => scan::parse(words)?,
-            _ => (0, 0, KeyFilter { pattern: words.first().cloned(), kind: None }),
-        };
-        let (next, mut keys) = match of {
-            ConnectionCommand::Scan => {
-                self.wait_for(scan::scan_page(map, cursors, cursor, count, &filter, rights))?
-            }
-            ConnectionCommand::RandomKey => {
-                let mut found = None;
-                // The script may have deleted the key that is found.
-                for _ in 0..RANDOM_ATTEMPTS_MAX {
-                    found = self.wait_for(scan::random_key(map, cursors, rights))?;
-                    if found.as_ref().is_none_or(|key| !self.draft.is_deleted(key)) {
-                        break;
-                    }
-                }
-                (0, found.into_iter().collect())
-            }
-            _ => {
-                let (mut keys, keys_max) =
-                    (Vec::new(), self.draft.limits().write_keys_max.max(LISTED_KEYS_MIN));
-                let mut take = |key: Bytes| {
-                    keys.push(Bytes::copy_from_slice(&key));
-                    if keys.len() > keys_max {
-                        let reason =
-                            format!("ERR more than {keys_max} keys match (--redis-write-keys-max): use SCAN");
-                        budget::stop(&reason);
-                        return Err(Refusal(reason.into()));
-                    }
-                    Ok(())
-                };
-                self.wait_for(scan::for_each(client, &filter, rights, &mut take))??;
-                (0, keys)
-            }
-        };
-        keys.retain(|key| !self.draft.is_deleted(key));
-        // New keys are on the last page.
-        if next == 0 {
-            let created = self
-                .draft
-                .created()
-                .filter(|(key, kind)| rights.read().contains(key) && filter.selects(key, *kind));
-            keys.extend(created.map(|(key, _)| key.clone()));
-        }
-        Ok(match of {
-            ConnectionCommand::DbSize => Reply::count(keys.len()),
-            ConnectionCommand::RandomKey => keys.pop().map_or(Reply::Null, Reply::Bulk),
-            ConnectionCommand::Scan => {
-                let keys = Reply::Array(keys.into_iter().map(Reply::Bulk).collect());
-                Reply::Array(vec![Reply::text(next.to_string()), keys])
-            }
-            _ => Reply::Array(keys.into_iter().map(Reply::Bulk).collect()),
-        })
-    }
-
-    fn wait_for<T>(&mut self, future: impl Future<Output = Result<T, MapError>>) -> Result<T, Refusal> {
-        self.runtime.clone().block_on(future).map_err(|error| {
-            // Set here, because the script might catch the error.
-            self.error = Some(error);
-            Refusal("ERR the cluster cannot be read".into())
-        })
     }
 }

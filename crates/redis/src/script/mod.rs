@@ -24,11 +24,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use indexmap::IndexMap;
-use raftmap::users::Rights;
 
 use self::call::hash;
 pub(crate) use self::call::{Call as ScriptCall, Script};
 pub(crate) use self::engine::{Interpreter, check, round_trip};
+pub(crate) use self::host::Host;
 pub(crate) use self::threads::spawn;
 use crate::command::{ConnectionCommand, wrong_number};
 use crate::refusal::{NOT_AN_INTEGER, Refusal};
@@ -71,12 +71,16 @@ impl Scripts {
     }
 }
 
+/// Stops the script that runs on this thread, even if it catches errors.
+pub(crate) fn stop_script(reason: &str) {
+    budget::stop(reason);
+}
+
 /// The call that `EVAL` or a similar command makes.
 pub(crate) fn call_of(
     scripts: &Scripts,
     command: ConnectionCommand,
     words: &[Bytes],
-    rights: Arc<Rights>,
 ) -> Result<ScriptCall, Refusal> {
     let script = match command {
         ConnectionCommand::Eval | ConnectionCommand::EvalReadOnly => scripts.add(&words[0])?,
@@ -100,7 +104,6 @@ pub(crate) fn call_of(
         script,
         keys: keys.to_vec(),
         arguments: arguments.to_vec(),
-        rights,
         writes: may_write && !header.is_read_only,
     })
 }

@@ -6,7 +6,6 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftmap::users::Rights;
 
 use super::engine::{compile, engine, evaluate};
 use super::{Script, ScriptCall, budget, spawn};
@@ -16,9 +15,8 @@ use crate::reply::Reply;
 /// Runs a script that uses no commands. Returns its text, with escapes for bytes that are not printable, or its error.
 fn run_with(limits: Limits, code: &str, arguments: Vec<Bytes>) -> Result<String, String> {
     let (sender, result) = mpsc::channel();
-    let (script, rights) =
-        (Arc::new(Script::parse(code.as_bytes()).unwrap()), Arc::new(Rights::of_maps(Vec::new())));
-    let call = ScriptCall { script, keys: Vec::new(), arguments, rights, writes: false };
+    let script = Arc::new(Script::parse(code.as_bytes()).unwrap());
+    let call = ScriptCall { script, keys: Vec::new(), arguments, writes: false };
     let run = move || {
         let _budget = budget::begin(&limits);
         let lua = engine().unwrap();

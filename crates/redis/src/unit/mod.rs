@@ -5,6 +5,7 @@ mod direct;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
+use raftmap::users::Rights;
 use raftmap_redis_data::command::{self, Command, Wait};
 use raftmap_redis_data::draft::{Draft, KeyState};
 use raftmap_redis_data::limits::{Size, WORD_BYTES};
@@ -59,7 +60,8 @@ pub(crate) struct Unit {
 
 pub(crate) enum Task {
     Command(Step),
-    Script(Arc<ScriptCall>),
+    /// With the rights of its user, which each of its commands must pass.
+    Script(Arc<ScriptCall>, Arc<Rights>),
     /// A script in a transaction that was rejected. The other tasks still run.
     Refused(Refusal),
     /// Serves the blocked commands of these keys. One of them may be `new`.
@@ -142,14 +144,16 @@ impl Unit {
     }
 
     fn scripts(&self) -> impl Iterator<Item = &ScriptCall> {
-        self.tasks.iter().filter_map(|task| if let Task::Script(call) = task { Some(&**call) } else { None })
+        self.tasks
+            .iter()
+            .filter_map(|task| if let Task::Script(call, _) = task { Some(&**call) } else { None })
     }
 
     /// The keys that the client has named. Scripts may use others.
     pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let of_steps = self.steps().flat_map(|step| step.command.keys.of(&step.words));
         let others = self.tasks.iter().flat_map(|task| match task {
-            Task::Script(call) => &call.keys[..],
+            Task::Script(call, _) => &call.keys[..],
             Task::Wake { keys, .. } => keys,
             Task::Timer(key) => std::slice::from_ref(key),
             Task::Command(_) | Task::Refused(_) => &[],
@@ -165,13 +169,13 @@ impl Unit {
     }
 
     pub(crate) fn names_all_keys(&self) -> bool {
-        !self.tasks.iter().any(|task| matches!(task, Task::Script(_) | Task::Timer(_)))
+        !self.tasks.iter().any(|task| matches!(task, Task::Script(..) | Task::Timer(_)))
     }
 
     pub(crate) fn writes(&self) -> bool {
         self.tasks.iter().any(|task| match task {
             Task::Command(step) => step.command.writes,
-            Task::Script(call) => call.writes,
+            Task::Script(call, _) => call.writes,
             Task::Wake { .. } | Task::Timer(_) => true,
             Task::Refused(_) => false,
         })

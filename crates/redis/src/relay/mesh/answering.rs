@@ -4,12 +4,14 @@ use std::collections::HashMap;
 
 use raftmap::node::NodeId;
 use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
 
 use super::messages::{Answer, Request, SILENCE_MAX};
-use crate::clients::ClientFilter;
+use super::servers::Mesh;
 use crate::pubsub::{Counts, Topic};
 use crate::relay::transport::{Inbox, Outbox};
-use crate::shared::Shared;
+use crate::server::Server;
+use crate::server::clients::ClientFilter;
 
 /// The client that asks is not among those of this server.
 const NO_CLIENT: u64 = 0;
@@ -35,19 +37,32 @@ impl Drop for Reported<'_> {
 }
 
 /// Serves a link whose hello was read, until it fails, the server opens another one, or the port closes.
-pub(in crate::relay) async fn answer(shared: &Shared, server: NodeId, inbox: Inbox, outbox: &Outbox) {
-    let ended = shared.stop.child_token();
-    shared.mesh.update(server, |contact| {
+pub(crate) async fn answer(
+    mesh: &Mesh,
+    this: &Server,
+    server: NodeId,
+    inbox: Inbox,
+    outbox: &Outbox,
+    stop: &CancellationToken,
+) {
+    let ended = stop.child_token();
+    mesh.update(server, |contact| {
         contact.hellos += 1;
         std::mem::replace(&mut contact.incoming, ended.clone()).cancel();
     });
     outbox.send(Answer::Done.encode());
-    ended.run_until_cancelled(answer_requests(shared, server, inbox, outbox)).await;
+    ended.run_until_cancelled(answer_requests(mesh, this, server, inbox, outbox)).await;
 }
 
-async fn answer_requests(shared: &Shared, server: NodeId, mut inbox: Inbox, outbox: &Outbox) -> Option<()> {
-    let mut reported = Reported { counts: &shared.broker.counts, topics: HashMap::new() };
-    let (clients, mut has_reported) = (&shared.clients, false);
+async fn answer_requests(
+    mesh: &Mesh,
+    this: &Server,
+    server: NodeId,
+    mut inbox: Inbox,
+    outbox: &Outbox,
+) -> Option<()> {
+    let mut reported = Reported { counts: &this.broker.counts, topics: HashMap::new() };
+    let (clients, mut has_reported) = (&this.clients, false);
     loop {
         let answer = match Request::decode(timeout(SILENCE_MAX, inbox.next()).await.ok()??)? {
             Request::Hello(_) => return None,
@@ -57,7 +72,7 @@ async fn answer_requests(shared: &Shared, server: NodeId, mut inbox: Inbox, outb
             }
             Request::Heartbeat => {
                 if !std::mem::replace(&mut has_reported, true) {
-                    shared.mesh.update(server, |contact| contact.has_reported = true);
+                    mesh.update(server, |contact| contact.has_reported = true);
                 }
                 Answer::Done
             }

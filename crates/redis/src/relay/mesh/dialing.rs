@@ -15,7 +15,7 @@ use super::messages::{Answer, Request, SILENCE_MAX};
 use super::outgoing::{ANSWER_TIMEOUT, Outgoing};
 use super::servers::{Contact, Mesh};
 use crate::relay::transport::{Inbox, Outbox};
-use crate::shared::Shared;
+use crate::server::Server;
 
 /// The interval of heartbeats, and of checks for new members and a higher feature level.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -24,8 +24,8 @@ const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 /// Keeps the links, as long as the port is open.
-pub(crate) async fn link_servers(shared: Arc<Shared>, node: Node) {
-    tokio::join!(follow_members(&shared, &node), join(&shared.mesh, &node));
+pub(crate) async fn link_servers(mesh: Arc<Mesh>, this: Arc<Server>, node: Node) {
+    tokio::join!(follow_members(&mesh, &this, &node), join(&mesh, &node));
 }
 
 /// Earlier releases do not know the messages.
@@ -33,14 +33,14 @@ fn servers_to_link(node: &Node) -> Vec<NodeId> {
     if node.feature_level() >= LEVEL_OF_LARGE_WRITES { node.other_servers() } else { Vec::new() }
 }
 
-async fn follow_members(shared: &Arc<Shared>, node: &Node) {
-    let (mut ready, mut contacts) = (node.readiness(), shared.mesh.contacts.subscribe());
+async fn follow_members(mesh: &Arc<Mesh>, this: &Arc<Server>, node: &Node) {
+    let (mut ready, mut contacts) = (node.readiness(), mesh.contacts.subscribe());
     let mut tasks = BTreeMap::<NodeId, AbortOnDropHandle<()>>::new();
     loop {
         let servers = servers_to_link(node);
         tasks.retain(|server, _| servers.contains(server));
         for server in servers {
-            let start = || tokio::spawn(keep_link(Arc::clone(shared), node.clone(), server));
+            let start = || tokio::spawn(keep_link(Arc::clone(mesh), Arc::clone(this), node.clone(), server));
             tasks.entry(server).or_insert_with(|| AbortOnDropHandle::new(start()));
         }
         tokio::select! {
@@ -64,22 +64,22 @@ async fn join(mesh: &Mesh, node: &Node) {
     mesh.has_joined.send_replace(true);
 }
 
-async fn keep_link(shared: Arc<Shared>, node: Node, server: NodeId) {
+async fn keep_link(mesh: Arc<Mesh>, this: Arc<Server>, node: Node, server: NodeId) {
     let hellos = |all: &BTreeMap<NodeId, Contact>| all.get(&server).map_or(0, |contact| contact.hellos);
-    let (mut contacts, mut pause) = (shared.mesh.contacts.subscribe(), PAUSE_MIN);
+    let (mut contacts, mut pause) = (mesh.contacts.subscribe(), PAUSE_MIN);
     loop {
         let hellos_before = hellos(&contacts.borrow());
         match node.open_link(server).await {
             Ok((reader, writer)) => {
                 let (outbox, write) = Outbox::new(writer);
                 tokio::select! {
-                    _ = use_link(&shared, server, Inbox::new(reader), outbox) => {}
+                    _ = use_link(&mesh, &this, server, Inbox::new(reader), outbox) => {}
                     () = write => {}
                 }
             }
             Err(reason) => debug!(%server, reason, "no link to the Redis port of another server"),
         }
-        shared.mesh.update(server, |contact| {
+        mesh.update(server, |contact| {
             let was_reached = contact.is_reached.replace(false) == Some(true);
             pause = if was_reached { PAUSE_MIN } else { (pause * 2).min(PAUSE_MAX) };
         });
@@ -99,12 +99,17 @@ impl Drop for Added<'_> {
 }
 
 /// Returns when the link has failed.
-async fn use_link(shared: &Shared, server: NodeId, mut inbox: Inbox, outbox: Outbox) -> Option<()> {
-    let mesh = &shared.mesh;
-    outbox.send(Request::Hello(shared.cluster.own_id()).encode());
+async fn use_link(
+    mesh: &Mesh,
+    this: &Server,
+    server: NodeId,
+    mut inbox: Inbox,
+    outbox: Outbox,
+) -> Option<()> {
+    outbox.send(Request::Hello(this.cluster.own_id()).encode());
     // Until the other server has read that, it sends what it would send to a follower.
     while Answer::decode(timeout(SILENCE_MAX, inbox.next()).await.ok()??).is_none() {}
-    mesh.add(server, Outgoing::new(outbox), &shared.broker);
+    mesh.add(server, Outgoing::new(outbox), &this.broker);
     let _added = Added(mesh, server);
     mesh.update(server, |contact| contact.is_reached = Some(true));
     tokio::select! {

@@ -17,8 +17,9 @@ mod messages;
 mod outgoing;
 mod servers;
 
-pub(super) use self::answering::answer;
+pub(crate) use self::answering::answer;
 pub(crate) use self::dialing::link_servers;
-pub(super) use self::messages::{fuzz, hello_of};
+pub(super) use self::messages::fuzz;
+pub(crate) use self::messages::hello_of;
 pub(crate) use self::outgoing::Answers;
 pub(crate) use self::servers::Mesh;

@@ -9,8 +9,11 @@ mod gets;
 mod handshake;
 mod measured;
 mod output;
+pub(crate) mod password;
 mod pipeline;
+pub(crate) mod plaintext;
 mod queued;
+pub(crate) mod shared;
 mod subscribed;
 mod subscriptions;
 mod transactions;
@@ -36,14 +39,14 @@ use tracing::info;
 
 use self::deliveries::Deliveries;
 use self::queued::{Queued, Watched};
+use self::shared::Shared;
 use self::subscribed::Subscribed;
-use crate::clients::Listed;
 use crate::map::Map;
 use crate::memory::Claim;
 use crate::pubsub::Queue;
 use crate::relay::Answers;
-use crate::sentinel::ClientRoute;
-use crate::shared::Shared;
+use crate::server::clients::Listed;
+use crate::server::sentinel::ClientRoute;
 
 /// The maximum number of received requests to handle as one batch.
 const BATCH_REQUESTS_MAX: usize = 1024;
@@ -55,7 +58,7 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The state of one connection.
 pub(crate) struct Connection<'a> {
-    shared: &'a Arc<Shared>,
+    shared: &'a Shared,
     accepted: AcceptedConnection,
     claim: Arc<Claim>,
     address: SocketAddr,
@@ -120,16 +123,16 @@ fn becomes_cut_off(mut cut_off: watch::Receiver<bool>) -> impl Future<Output = (
 
 impl<'a> Connection<'a> {
     pub(crate) fn new(
-        shared: &'a Arc<Shared>,
+        shared: &'a Shared,
         accepted: AcceptedConnection,
         address: SocketAddr,
         local_address: SocketAddr,
         route: ClientRoute,
     ) -> Self {
-        let id = shared.clients.id_of(shared.server.connected());
+        let id = shared.server.clients.id_of(shared.server.connected());
         Self {
             shared,
-            claim: shared.claim(Some(&accepted)),
+            claim: shared.server.claim(Some(&accepted)),
             accepted,
             address,
             id,
@@ -139,7 +142,7 @@ impl<'a> Connection<'a> {
             is_select_refused: false,
             library: (Bytes::new(), Bytes::new()),
             last_command: "NULL",
-            listed: shared.clients.add(id, address, local_address),
+            listed: shared.server.clients.add(id, address, local_address),
             queued: None,
             watched: Watched::default(),
             watched_database: 0,
@@ -179,7 +182,8 @@ impl<'a> Connection<'a> {
         // lock the lists of waiters, which all connections share.
         let (killed, stop) = (self.listed.entry.killed.clone(), &self.shared.stop);
         let mut closed = FuturesUnordered::from_iter([stop.run_until_cancelled(killed.cancelled())]);
-        let mut cut_off = FuturesUnordered::from_iter([becomes_cut_off(self.shared.cluster.cut_off())]);
+        let mut cut_off =
+            FuturesUnordered::from_iter([becomes_cut_off(self.shared.server.cluster.cut_off())]);
         while !self.is_closing {
             let mut batch = Vec::new();
             let error = self.add_requests(&mut batch);
@@ -241,7 +245,11 @@ impl<'a> Connection<'a> {
             if let Some(RequestError::Refused(refusal)) = error {
                 Reply::Error(self.refuse(refusal).0).put(&mut self.out, self.version);
             } else if let Some(RequestError::Protocol(error)) = error {
-                self.shared.acceptor.log(self.address, "closing a Redis connection", &error.to_string());
+                self.shared.server.acceptor.log(
+                    self.address,
+                    "closing a Redis connection",
+                    &error.to_string(),
+                );
                 Reply::Error(error.to_string().into()).put(&mut self.out, self.version);
                 self.is_closing = true;
             }

@@ -9,8 +9,8 @@ use raftmap_redis_data::command::{Outcome, is, wrong_number};
 use raftmap_redis_data::refusal::{Refusal, SYNTAX};
 use raftmap_redis_data::reply::Reply;
 
-use crate::cluster::{Cluster, Primary};
-use crate::sentinel::ClientRoute;
+use super::cluster::{Cluster, Primary};
+use super::sentinel::ClientRoute;
 
 const SLOTS: u16 = 16_384;
 

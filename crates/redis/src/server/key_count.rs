@@ -8,8 +8,8 @@ use raftmap_client::Code;
 use tokio::time::timeout;
 use tracing::debug;
 
-use crate::databases::Databases;
 use crate::map::MapError;
+use crate::map::databases::Databases;
 
 /// A count is reused for this multiple of the time that counting took.
 const REUSE_FACTOR: u32 = 20;

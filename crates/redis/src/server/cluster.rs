@@ -10,7 +10,7 @@ use raftmap_redis_data::refusal::Refusal;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::primary_names::PrimaryNames;
+use super::primary_names::PrimaryNames;
 use crate::pubsub::Broker;
 
 /// How long a server must be unable to serve requests before its clients are disconnected. A slightly slow election

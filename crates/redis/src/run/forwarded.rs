@@ -1,4 +1,4 @@
-//! Runs what followers forward.
+//! Runs what followers forward: the leader's end of the links of [`crate::relay`].
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -16,15 +16,15 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
-use super::mesh;
-use super::messages::{ToFollower, ToLeader};
-use super::transport::{Inbox, MEMORY_TIMEOUT, Outbox};
-use super::units::Receiver;
+use super::Origin;
+use super::runner::Runner;
+use super::upkeep::Undo;
 use crate::map::MapError;
-use crate::run::{self, Origin};
-use crate::shared::Shared;
+use crate::relay::mesh::{self, Mesh};
+use crate::relay::messages::{ToFollower, ToLeader};
+use crate::relay::transport::{Inbox, MEMORY_TIMEOUT, Outbox};
+use crate::relay::units::Receiver;
 use crate::unit::{self, Unit};
-use crate::upkeep::Undo;
 
 /// How long a link stays open after its port. A server that shuts down hands its leadership over meanwhile.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
@@ -35,29 +35,44 @@ const AMPLE_REQUESTS: usize = 16;
 const DECODED_FACTOR: usize = 3;
 
 /// Accepts links, as long as the port is open.
-pub(crate) async fn accept(shared: Arc<Shared>, node: Node) {
+pub(crate) async fn accept(runner: Arc<Runner>, mesh: Arc<Mesh>, node: Node, stop: CancellationToken) {
     let mut links = node.accept_links();
     while let Some((reader, writer)) = links.recv().await {
-        tokio::spawn(serve(Arc::clone(&shared), reader, writer));
+        tokio::spawn(serve(Arc::clone(&runner), Arc::clone(&mesh), stop.clone(), reader, writer));
     }
 }
 
 struct Accepted {
-    shared: Arc<Shared>,
+    runner: Arc<Runner>,
+    mesh: Arc<Mesh>,
+    /// Cancelled when the port closes.
+    stop: CancellationToken,
     outbox: Outbox,
     /// What makes each blocked command leave, by the number of its request.
     waiting: Mutex<HashMap<u64, CancellationToken>>,
     ended: CancellationToken,
 }
 
-async fn serve(shared: Arc<Shared>, reader: LinkReader, writer: LinkWriter) {
+async fn serve(
+    runner: Arc<Runner>,
+    mesh: Arc<Mesh>,
+    stop: CancellationToken,
+    reader: LinkReader,
+    writer: LinkWriter,
+) {
     let (outbox, write) = Outbox::new(writer);
-    shared.relay.add_follower(&outbox);
-    let accepted =
-        Arc::new(Accepted { shared, outbox, waiting: Mutex::default(), ended: CancellationToken::new() });
+    runner.relay.add_follower(&outbox);
+    let accepted = Arc::new(Accepted {
+        runner,
+        mesh,
+        stop,
+        outbox,
+        waiting: Mutex::default(),
+        ended: CancellationToken::new(),
+    });
     let _ends = accepted.ended.drop_guard_ref();
     let stopped = async {
-        accepted.shared.stop.cancelled().await;
+        accepted.stop.cancelled().await;
         sleep(DRAIN_TIMEOUT).await;
     };
     tokio::select! {
@@ -89,12 +104,8 @@ impl Accepted {
             let memory = self.wait_for_memory(inbox.next_bytes().await?).await;
             let message = inbox.next().await?;
             if let Some(server) = mesh::hello_of(&message) {
-                let followers = &self.shared.relay.followers;
-                followers
-                    .lock()
-                    .unwrap_or_else(PoisonError::into_inner)
-                    .retain(|it| !it.is_same(&self.outbox));
-                mesh::answer(&self.shared, server, inbox, &self.outbox).await;
+                self.runner.relay.remove_follower(&self.outbox);
+                mesh::answer(&self.mesh, &self.runner.server, server, inbox, &self.outbox, &self.stop).await;
                 return None;
             }
             let (number, message) = decode(message, &mut receiver).await?;
@@ -117,13 +128,13 @@ impl Accepted {
     /// Reserves memory for a long message, if that is possible in time. It cannot be skipped: later ones refer to its
     /// scripts.
     async fn wait_for_memory(&self, message_bytes: usize) -> Option<HeldMemory> {
-        let bytes_max = self.shared.limits.request_bytes_max();
+        let bytes_max = self.runner.limits.request_bytes_max();
         if message_bytes <= UNCOUNTED_BYTES_MAX
             || raftmap::memory::limit_bytes() / AMPLE_REQUESTS >= bytes_max
         {
             return None;
         }
-        let memory = self.shared.acceptor.request_memory();
+        let memory = self.runner.server.acceptor.request_memory();
         let _timed_out =
             memory.hold_within(bytes_max.min(DECODED_FACTOR * message_bytes), MEMORY_TIMEOUT).await;
         Some(memory)
@@ -136,13 +147,13 @@ impl Accepted {
         units: Vec<Arc<Unit>>,
         memory: Option<HeldMemory>,
     ) {
-        let (shared, claim) = (&self.shared, self.shared.claim(None));
+        let (runner, claim) = (&self.runner, self.runner.server.claim(None));
         units.iter().for_each(|unit| drop(unit.claim.set(Arc::clone(&claim))));
         let held =
             memory.as_ref().map(|memory| memory.hold(units.iter().map(|unit| unit.request_bytes()).sum()));
         let results = match held {
             Some(Err(_)) => vec![Err(MapError::Refused(OUT_OF_MEMORY))],
-            _ => run::run(shared, shared.databases.get(database), &units, Origin::Server, None).await,
+            _ => super::run(runner, runner.databases.get(database), &units, Origin::Server, None).await,
         };
         claim.keep_replies(|| unit::reply_bytes(&results));
         self.outbox.send(ToFollower::Done(number, results).encode());
@@ -163,7 +174,7 @@ impl Accepted {
     ) {
         // It gets its place now, in the order of the messages.
         let (mut pause, found_nothing) = (leave.child_token(), || ());
-        let attempt = run::wait_here(&self.shared, database, &unit, &wait, pause.clone(), found_nothing);
+        let attempt = super::wait_here(&self.runner, database, &unit, &wait, pause.clone(), found_nothing);
         tokio::spawn(async move {
             let mut attempt = pin!(attempt);
             // The follower ends the wait earlier, unless it has stalled.
@@ -183,8 +194,8 @@ impl Accepted {
                     break result;
                 }
                 pause = leave.child_token();
-                attempt.set(run::wait_here(
-                    &self.shared,
+                attempt.set(super::wait_here(
+                    &self.runner,
                     database,
                     &unit,
                     &wait,
@@ -196,7 +207,7 @@ impl Accepted {
             if !self.outbox.send(ToFollower::Done(number, vec![result.clone()]).encode())
                 && let Some(undo) = result.ok().flatten().and_then(|replies| Undo::of(&unit, &replies))
             {
-                undo.run(&self.shared, self.shared.databases.get(database)).await;
+                undo.run(&self.runner, self.runner.databases.get(database)).await;
             }
         });
     }

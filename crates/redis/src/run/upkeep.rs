@@ -8,9 +8,9 @@ use raftmap_redis_data::reply::Reply;
 use tokio::time::{Instant, sleep};
 use tracing::warn;
 
+use super::Origin;
+use super::runner::Runner;
 use crate::map::{Map, MapError};
-use crate::run::{self, Origin};
-use crate::shared::Shared;
 use crate::unit::{Task, Unit};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -23,28 +23,28 @@ const PART_BYTES: usize = 512 << 10;
 const WORD_BYTES: usize = 64;
 
 /// Runs as long as the port. Only the leader does this, unless it has no Redis port.
-pub(crate) async fn run_timers(shared: Arc<Shared>) {
+pub(crate) async fn run_timers(runner: Arc<Runner>) {
     loop {
         sleep(CHECK_INTERVAL).await;
         let mut is_busy = true;
-        while is_busy && shared.cluster.is_ready() && shared.relay.link().is_none() {
+        while is_busy && runner.server.cluster.is_ready() && runner.relay.link().is_none() {
             is_busy = false;
-            for map in shared.databases.iter() {
-                is_busy |= fire(&shared, map, map.due_timers(BATCH_MAX).await.unwrap_or_default()).await;
+            for map in runner.databases.iter() {
+                is_busy |= fire(&runner, map, map.due_timers(BATCH_MAX).await.unwrap_or_default()).await;
             }
         }
     }
 }
 
 /// Runs some timers now. Returns whether any has succeeded.
-pub(crate) async fn fire(shared: &Arc<Shared>, map: &Map, timers: Vec<Bytes>) -> bool {
+pub(crate) async fn fire(runner: &Arc<Runner>, map: &Map, timers: Vec<Bytes>) -> bool {
     let units: Vec<_> = timers.into_iter().map(|key| Arc::new(Unit::of(Task::Timer(key)))).collect();
     let (mut rest, mut has_succeeded) = (&units[..], false);
     while !rest.is_empty() {
-        for result in run::run(shared, map, rest, Origin::Server, None).await {
+        for result in super::run(runner, map, rest, Origin::Server, None).await {
             (rest, has_succeeded) = (&rest[1..], has_succeeded || result.is_ok());
             match result.ok().flatten().as_deref() {
-                Some([Reply::Integer(1)]) => shared.stats.count_put_back(),
+                Some([Reply::Integer(1)]) => runner.server.stats.count_put_back(),
                 Some([Reply::Error(error)]) => {
                     warn!(%error, "an item that was popped, but not delivered, cannot be put back")
                 }
@@ -72,16 +72,16 @@ impl Undo {
     }
 
     /// Puts the elements back, because they cannot be delivered.
-    pub(crate) async fn run(self, shared: &Arc<Shared>, map: &Map) {
+    pub(crate) async fn run(self, runner: &Arc<Runner>, map: &Map) {
         match self {
-            Self::Receipt(receipt) => drop(fire(shared, map, vec![receipt]).await),
+            Self::Receipt(receipt) => drop(fire(runner, map, vec![receipt]).await),
             Self::Request(request) => {
                 let mut has_all = true;
                 for part in parts(&request) {
-                    has_all &= put_back(shared, map, part).await;
+                    has_all &= put_back(runner, map, part).await;
                 }
                 if has_all {
-                    shared.stats.count_put_back();
+                    runner.server.stats.count_put_back();
                 }
             }
         }
@@ -108,11 +108,11 @@ fn parts(request: &[Bytes]) -> Vec<Vec<Bytes>> {
 }
 
 /// Returns whether it has succeeded.
-async fn put_back(shared: &Arc<Shared>, map: &Map, request: Vec<Bytes>) -> bool {
+async fn put_back(runner: &Arc<Runner>, map: &Map, request: Vec<Bytes>) -> bool {
     let Ok(unit) = Unit::of_request(request).map(Arc::new) else { return false };
     let deadline = Instant::now() + map.timeout;
     loop {
-        match run::run_one(shared, map, &unit, Origin::Client).await {
+        match super::run_one(runner, map, &unit, Origin::Client).await {
             Err(MapError::Refused(_)) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
             Ok(Some(replies)) if !matches!(replies[..], [Reply::Error(_)]) => return true,
             failed => {

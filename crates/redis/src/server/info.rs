@@ -1,17 +1,17 @@
 //! `INFO`.
 
-use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use raftmap_redis_data::command::is;
 use raftmap_redis_data::reply::Reply;
 
-use crate::cluster::Primary;
-use crate::key_count::{DatabaseKeys, key_count};
-use crate::sentinel::{ClientRoute, info_lines};
-use crate::server::VERSION;
-use crate::shared::Shared;
+use super::cluster::Primary;
+use super::key_count::{DatabaseKeys, key_count};
+use super::sentinel::{ClientRoute, info_lines};
+use super::{Server, VERSION};
+use crate::map::databases::Databases;
 
 /// The sections in the order of Redis, and whether `INFO` without arguments returns them.
 const SECTIONS: [(&str, bool); 12] = [
@@ -30,13 +30,18 @@ const SECTIONS: [(&str, bool); 12] = [
 ];
 
 /// Returns the requested sections, and nothing for unknown ones.
-pub(crate) async fn info(shared: &Arc<Shared>, route: &ClientRoute, requested: &[Bytes]) -> Reply {
+pub(crate) async fn info(
+    server: &Server,
+    databases: &Databases,
+    route: &ClientRoute,
+    requested: &[Bytes],
+) -> Reply {
     let mut text = String::new();
     for (name, is_default) in SECTIONS {
         let is_requested = |word: &Bytes| {
             is(word, name) || is(word, "all") || is(word, "everything") || (is(word, "default") && is_default)
         };
-        let is_on_port = match shared.is_sentinel() {
+        let is_on_port = match server.is_sentinel() {
             true => ["Server", "Clients", "Stats", "CPU", "Sentinel"].contains(&name),
             false => name != "Sentinel",
         };
@@ -47,7 +52,7 @@ pub(crate) async fn info(shared: &Arc<Shared>, route: &ClientRoute, requested: &
             text.push_str("\r\n");
         }
         text.push_str(&format!("# {name}\r\n"));
-        for line in section(shared, route, name).await {
+        for line in section(server, databases, route, name).await {
             text.push_str(&line);
             text.push_str("\r\n");
         }
@@ -55,17 +60,17 @@ pub(crate) async fn info(shared: &Arc<Shared>, route: &ClientRoute, requested: &
     Reply::text(text)
 }
 
-async fn section(shared: &Arc<Shared>, route: &ClientRoute, name: &str) -> Vec<String> {
-    let (server, cluster, stats) = (&shared.server, &shared.cluster, &shared.stats);
+async fn section(server: &Server, databases: &Databases, route: &ClientRoute, name: &str) -> Vec<String> {
+    let (cluster, stats) = (&server.cluster, &server.stats);
     let is_ready = cluster.is_ready();
     match name {
         "Server" => {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            let uptime = server.uptime().as_secs();
+            let uptime = server.began.elapsed().as_secs();
             vec![
                 format!("redis_version:{VERSION}"),
                 format!("raftmap_version:{}", env!("CARGO_PKG_VERSION")),
-                format!("redis_mode:{}", if shared.is_sentinel() { "sentinel" } else { "standalone" }),
+                format!("redis_mode:{}", if server.is_sentinel() { "sentinel" } else { "standalone" }),
                 format!("os:{} {}", std::env::consts::OS, std::env::consts::ARCH),
                 format!("arch_bits:{}", usize::BITS),
                 format!("process_id:{}", std::process::id()),
@@ -77,17 +82,17 @@ async fn section(shared: &Arc<Shared>, route: &ClientRoute, name: &str) -> Vec<S
             ]
         }
         "Clients" => {
-            let (clients, subscribers) = shared.clients.count();
+            let (clients, subscribers) = server.clients.count();
             vec![
                 format!("connected_clients:{clients}"),
-                format!("maxclients:{}", shared.acceptor.connections_max()),
-                format!("blocked_clients:{}", shared.clients.blocked()),
+                format!("maxclients:{}", server.acceptor.connections_max()),
+                format!("blocked_clients:{}", server.clients.blocked()),
                 format!("pubsub_clients:{subscribers}"),
             ]
         }
         "Memory" => {
             let used = raftmap::observe::memory_bytes().unwrap_or_default();
-            let maximum = server.maxmemory();
+            let maximum = server.maxmemory.load(Ordering::Relaxed);
             vec![
                 format!("used_memory:{used}"),
                 format!("used_memory_human:{}", human(used)),
@@ -112,12 +117,12 @@ async fn section(shared: &Arc<Shared>, route: &ClientRoute, name: &str) -> Vec<S
         .map(str::to_owned)
         .to_vec(),
         "Stats" => {
-            let [channels, patterns, shard_channels] = shared.broker.describe();
+            let [channels, patterns, shard_channels] = server.broker.describe();
             vec![
-                format!("total_connections_received:{}", server.connections()),
+                format!("total_connections_received:{}", server.connections.load(Ordering::Relaxed)),
                 format!("total_commands_processed:{}", stats.total()),
                 format!("instantaneous_ops_per_sec:{}", stats.per_second()),
-                format!("rejected_connections:{}", shared.acceptor.rejected_total()),
+                format!("rejected_connections:{}", server.acceptor.rejected_total()),
                 format!("total_error_replies:{}", stats.total_errors()),
                 format!("raftmap_pops_put_back:{}", stats.put_back()),
                 "evicted_keys:0".to_owned(),
@@ -146,11 +151,11 @@ async fn section(shared: &Arc<Shared>, route: &ClientRoute, name: &str) -> Vec<S
         "CPU" => cpu_lines(),
         "Commandstats" => stats.command_lines(),
         "Errorstats" => stats.error_lines(),
-        "Cluster" => vec![format!("cluster_enabled:{}", u8::from(server.is_cluster_enabled()))],
+        "Cluster" => vec![format!("cluster_enabled:{}", u8::from(server.is_cluster_enabled))],
         "Sentinel" => info_lines(cluster, route),
         // The keys cannot be counted without a leader.
         _ if !is_ready => Vec::new(),
-        _ => match key_count(&shared.key_count, &shared.databases).await {
+        _ => match key_count(&server.key_count, databases).await {
             Some(counted) => counted.databases.iter().map(keyspace_line).collect(),
             None => Vec::new(),
         },

@@ -1,8 +1,7 @@
-//! Commands about the server.
+//! `CONFIG`, `COMMAND`, `PING` and `TIME`.
 
-use std::net::SocketAddr;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::sync::atomic::Ordering;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use raftmap_redis_data::command::{COMMANDS, Command, Outcome, is, wrong_number};
@@ -10,18 +9,7 @@ use raftmap_redis_data::glob::matches;
 use raftmap_redis_data::refusal::{Refusal, SYNTAX};
 use raftmap_redis_data::reply::{OK, Reply};
 
-/// The Redis version whose commands are supported. Clients do not use features of later versions.
-pub(crate) const VERSION: &str = "7.2.0";
-
-/// The server state that commands such as `HELLO` and `CONFIG` report.
-pub(crate) struct Server {
-    address: SocketAddr,
-    is_cluster_enabled: bool,
-    began: Instant,
-    connections: AtomicU64,
-    /// If this process uses more memory than this, commands that need more are rejected; 0 means no limit.
-    maxmemory: AtomicU64,
-}
+use super::Server;
 
 /// The settings that `CONFIG GET` returns in addition to `maxmemory`. They cannot be changed.
 const SETTINGS: [(&str, &str); 7] = [
@@ -33,57 +21,6 @@ const SETTINGS: [(&str, &str); 7] = [
     ("save", ""),
     ("timeout", "0"),
 ];
-
-impl Server {
-    pub(crate) fn new(address: SocketAddr, is_cluster_enabled: bool) -> Self {
-        Self {
-            address,
-            is_cluster_enabled,
-            began: Instant::now(),
-            connections: AtomicU64::new(0),
-            maxmemory: AtomicU64::new(0),
-        }
-    }
-
-    /// Returns the ID for a new connection.
-    pub(crate) fn connected(&self) -> u64 {
-        self.connections.fetch_add(1, Ordering::Relaxed) + 1
-    }
-
-    pub(crate) fn hello(&self, connection: u64, version: i64, is_ready: bool, is_sentinel: bool) -> Reply {
-        let pairs = [
-            ("server", Reply::text("redis")),
-            ("version", Reply::text(VERSION)),
-            ("proto", Reply::Integer(version)),
-            ("id", Reply::Integer(connection.cast_signed())),
-            ("mode", Reply::text(if is_sentinel { "sentinel" } else { "standalone" })),
-            ("role", Reply::text(if is_ready { "master" } else { "replica" })),
-            ("modules", Reply::Array(Vec::new())),
-        ];
-        Reply::named(pairs)
-    }
-
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.address
-    }
-
-    pub(crate) fn is_cluster_enabled(&self) -> bool {
-        self.is_cluster_enabled
-    }
-
-    pub(crate) fn uptime(&self) -> Duration {
-        self.began.elapsed()
-    }
-
-    /// The number of connections since the start.
-    pub(crate) fn connections(&self) -> u64 {
-        self.connections.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn maxmemory(&self) -> u64 {
-        self.maxmemory.load(Ordering::Relaxed)
-    }
-}
 
 fn is_current_setting(pair: &[Bytes]) -> bool {
     let [name, value] = pair else { return false };

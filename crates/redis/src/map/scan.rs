@@ -18,7 +18,7 @@ use raftmap_redis_data::source::DATABASES;
 use raftmap_redis_data::timers::is_timer;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::map::{Map, MapError};
+use super::{Map, MapError};
 use crate::memory::{Claim, work_bytes};
 
 /// The maximum number of cached cursors, and the maximum size of their keys. Any other cursor needs a search.

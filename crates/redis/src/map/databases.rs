@@ -8,27 +8,34 @@ use std::time::Duration;
 use raftmap::node::Node;
 use raftmap::users::Rights;
 use raftmap_redis_data::limits::Limits;
-use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::source::DATABASES;
 use tokio::task::JoinSet;
 
-use crate::map::{FreshViews, Map, MapError};
+use super::scan::Cursors;
+use super::{FreshViews, Map, MapError};
 
 /// Clones share the maps.
 #[derive(Clone)]
-pub(crate) struct Databases(Arc<[Map]>);
+pub(crate) struct Databases {
+    maps: Arc<[Map]>,
+    cursors: Arc<Cursors>,
+}
 
 impl Databases {
     pub(crate) fn new(node: &Node, limits: Limits, timeout: Duration) -> Self {
         let (last_write, views) = (Arc::new(AtomicU64::new(0)), Arc::new(FreshViews::new(node, timeout)));
         let map =
             |database| Map::new(node, database, limits, Arc::clone(&last_write), Arc::clone(&views), timeout);
-        Self((0..DATABASES).map(map).collect())
+        Self { maps: (0..DATABASES).map(map).collect(), cursors: Arc::default() }
+    }
+
+    pub(crate) fn cursors(&self) -> &Cursors {
+        &self.cursors
     }
 
     /// The map of a database.
     pub(crate) fn get(&self, database: usize) -> &Map {
-        &self.0[database]
+        &self.maps[database]
     }
 
     /// The map of database 0, which also carries all published messages.
@@ -37,7 +44,7 @@ impl Databases {
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Map> {
-        self.0.iter()
+        self.maps.iter()
     }
 }
 
@@ -60,10 +67,4 @@ pub(crate) async fn clear_all(databases: &Databases, rights: &Rights) -> Result<
     // All of them complete, even if one fails.
     clearing.join_all().await.into_iter().collect::<Result<(), MapError>>()?;
     Ok(true)
-}
-
-/// The refusal of commands after a `SELECT` that failed.
-pub(crate) fn none_selected() -> Refusal {
-    let last = DATABASES - 1;
-    Refusal(format!("ERR the last SELECT failed: select a database from 0 to {last} first").into())
 }

@@ -8,8 +8,8 @@ use raftmap_redis_data::command::{Outcome, is};
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;
 
-use crate::cluster::{Cluster, Primary};
-use crate::shared::Shared;
+use super::Server;
+use super::cluster::{Cluster, Primary};
 
 /// How a client has reached this server: the name for which it checked the certificate, or else the address.
 pub(crate) struct ClientRoute {
@@ -33,8 +33,8 @@ fn address_of(primary: Primary, route: &ClientRoute) -> (String, u16) {
 }
 
 /// `SENTINEL`.
-pub(crate) fn sentinel(words: &[Bytes], shared: &Shared, route: &ClientRoute) -> Outcome {
-    let cluster = &shared.cluster;
+pub(crate) fn sentinel(words: &[Bytes], this: &Server, route: &ClientRoute) -> Outcome {
+    let cluster = &this.cluster;
     let is_one_of = |names: &[&str]| names.iter().any(|name| is(&words[0], name));
     // A server that is cut off knows no primary, so clients ask the next one.
     let primary = cluster.primary().map(|primary| address_of(primary, route));
@@ -68,7 +68,7 @@ pub(crate) fn sentinel(words: &[Bytes], shared: &Shared, route: &ClientRoute) ->
             }
             if is_one_of(&["SENTINELS"]) {
                 // The ports of other Sentinels are not known here, and Redis ports would confuse clients of a Sentinel.
-                if shared.is_sentinel() {
+                if this.is_sentinel() {
                     return Ok(Reply::Array(Vec::new()));
                 }
                 return Ok(Reply::Array(
@@ -140,12 +140,12 @@ pub(crate) fn info_lines(cluster: &Cluster, route: &ClientRoute) -> Vec<String> 
 
 /// `ROLE`. A ready server reports `master`, because it accepts writes even as a follower. Any other server reports a
 /// replica that has lost its primary.
-pub(crate) fn role(shared: &Shared) -> Reply {
-    if shared.is_sentinel() {
-        let names = shared.cluster.primary_names.all().into_iter().map(Reply::text).collect();
+pub(crate) fn role(this: &Server) -> Reply {
+    if this.is_sentinel() {
+        let names = this.cluster.primary_names.all().into_iter().map(Reply::text).collect();
         return Reply::Array(vec![Reply::text("sentinel"), Reply::Array(names)]);
     }
-    let cluster = &shared.cluster;
+    let cluster = &this.cluster;
     let revision = i64::try_from(cluster.revision()).unwrap_or(i64::MAX);
     if cluster.is_ready() {
         return Reply::Array(vec![Reply::text("master"), Reply::Integer(revision), Reply::Array(Vec::new())]);

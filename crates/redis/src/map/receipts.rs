@@ -7,8 +7,8 @@ use raftmap_redis_data::timers::RECEIPT_MS;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
-use crate::databases::Databases;
-use crate::map::MapError;
+use super::MapError;
+use super::databases::Databases;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How many are deleted at once.

@@ -1,0 +1,29 @@
+//! The parts of a port that its connections use.
+
+use std::sync::Arc;
+
+use raftmap_redis_data::limits::Limits;
+use tokio_util::sync::CancellationToken;
+
+use super::password::RedisPassword;
+use crate::map::databases::Databases;
+use crate::map::receipts::Receipts;
+use crate::relay::{Mesh, Relay};
+use crate::run::Runner;
+use crate::script::Scripts;
+use crate::server::Server;
+
+/// Only connections see all of this. Each part holds the others that it needs.
+pub(crate) struct Shared {
+    pub(crate) server: Arc<Server>,
+    pub(crate) databases: Databases,
+    pub(crate) limits: Limits,
+    pub(crate) runner: Arc<Runner>,
+    pub(crate) relay: Arc<Relay>,
+    pub(crate) mesh: Arc<Mesh>,
+    /// `None`: pops write no receipts.
+    pub(crate) receipts: Option<Receipts>,
+    pub(crate) scripts: Scripts,
+    pub(crate) password: Option<RedisPassword>,
+    pub(crate) stop: CancellationToken,
+}

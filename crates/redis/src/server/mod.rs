@@ -1,0 +1,126 @@
+//! What a port knows about its server and its clients, apart from the data, and the commands that report it.
+//!
+//! | module | task |
+//! |---|---|
+//! | `commands`, `info` | commands about the server |
+//! | `clients`, `stats`, `key_count` | the connected clients, and what the server has counted |
+//! | `cluster` | whether this server can serve requests, and which server is the primary |
+//! | `sentinel`, `primary_names`, `slots` | how clients with Sentinels, or in cluster mode, find the primary |
+
+pub(crate) mod clients;
+pub(crate) mod cluster;
+mod commands;
+pub(crate) mod info;
+mod key_count;
+mod primary_names;
+pub(crate) mod sentinel;
+pub(crate) mod slots;
+pub(crate) mod stats;
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Instant;
+
+use raftmap::front::{AcceptedConnection, ConnectionAcceptor};
+use raftmap::node::Node;
+use raftmap_redis_data::limits::Limits;
+use raftmap_redis_data::reply::Reply;
+
+use self::clients::Clients;
+use self::cluster::Cluster;
+pub(crate) use self::commands::{command, ping, time};
+use self::key_count::KeyCount;
+use self::stats::Stats;
+use crate::memory::Claim;
+use crate::pubsub::Broker;
+
+/// The Redis version whose commands are supported. Clients do not use features of later versions.
+pub(crate) const VERSION: &str = "7.2.0";
+
+/// What a port is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// All commands. Clients can also use it as a Sentinel.
+    Data,
+    /// Only Sentinel commands, whose replies direct clients to `redis_port`. Some libraries reject a Sentinel port that
+    /// also serves data.
+    Sentinel { redis_port: u16 },
+}
+
+/// The state that commands such as `HELLO`, `INFO` and `CONFIG` report.
+pub(crate) struct Server {
+    pub(crate) acceptor: ConnectionAcceptor,
+    pub(crate) broker: Broker,
+    pub(crate) clients: Clients,
+    pub(crate) cluster: Cluster,
+    pub(crate) stats: Stats,
+    node: Node,
+    purpose: Purpose,
+    key_count: Arc<KeyCount>,
+    address: SocketAddr,
+    is_cluster_enabled: bool,
+    began: Instant,
+    /// The number of connections since the start.
+    connections: AtomicU64,
+    /// If this process uses more memory than this, commands that need more are rejected; 0 means no limit.
+    maxmemory: AtomicU64,
+}
+
+impl Server {
+    pub(crate) fn new(
+        node: &Node,
+        acceptor: ConnectionAcceptor,
+        address: SocketAddr,
+        purpose: Purpose,
+        limits: &Limits,
+        is_cluster_enabled: bool,
+    ) -> Self {
+        Self {
+            acceptor,
+            broker: Broker::new((purpose == Purpose::Data).then_some(node), limits.write_bytes_max),
+            clients: Clients::new(node.identity().node(), node.other_servers()),
+            cluster: Cluster::new(node.clone()),
+            stats: Stats::default(),
+            node: node.clone(),
+            purpose,
+            key_count: Arc::default(),
+            address,
+            is_cluster_enabled,
+            began: Instant::now(),
+            connections: AtomicU64::new(0),
+            maxmemory: AtomicU64::new(0),
+        }
+    }
+
+    /// An empty claim of a connection, or of the server itself.
+    pub(crate) fn claim(&self, connection: Option<&AcceptedConnection>) -> Arc<Claim> {
+        Claim::new(self.acceptor.work_memory(connection), &self.node)
+    }
+
+    pub(crate) fn is_sentinel(&self) -> bool {
+        self.purpose != Purpose::Data
+    }
+
+    /// Returns the ID for a new connection.
+    pub(crate) fn connected(&self) -> u64 {
+        self.connections.fetch_add(1, Ordering::Relaxed) + 1
+    }
+
+    pub(crate) fn hello(&self, connection: u64, version: i64, is_ready: bool, is_sentinel: bool) -> Reply {
+        let pairs = [
+            ("server", Reply::text("redis")),
+            ("version", Reply::text(VERSION)),
+            ("proto", Reply::Integer(version)),
+            ("id", Reply::Integer(connection.cast_signed())),
+            ("mode", Reply::text(if is_sentinel { "sentinel" } else { "standalone" })),
+            ("role", Reply::text(if is_ready { "master" } else { "replica" })),
+            ("modules", Reply::Array(Vec::new())),
+        ];
+        Reply::named(pairs)
+    }
+
+    pub(crate) fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
