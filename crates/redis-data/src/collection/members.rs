@@ -45,7 +45,7 @@ fn end_of(stem: &[u8]) -> Bytes {
     }
 }
 
-/// The digest of the member with this position and [link](super::Ranks::links).
+/// The digest of the member with this position and [link](Self::links).
 pub(super) fn digest_at(position: &Bytes, mut link: &[u8]) -> u128 {
     link.try_get_u128().unwrap_or_else(|_| digest_of(&position[score_at(position).len()..]))
 }
