@@ -13,7 +13,7 @@ use std::fs;
 use std::path::Path;
 
 /// `raft` is not among them: its roles form a state machine, in which each role creates the next one.
-const CRATES: [&str; 13] = [
+const CRATES: [&str; 14] = [
     "log",
     "state",
     "replica",
@@ -21,6 +21,7 @@ const CRATES: [&str; 13] = [
     "client",
     "raftmap",
     "redis-data",
+    "redis-lua",
     "redis",
     "etcd",
     "cli",
@@ -244,9 +245,7 @@ fn neither_files_nor_folders_import_each_other_in_a_circle() {
         files.read(&Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(name).join("src"), &[]);
         let uses = files.uses();
         let mut imports = circular(&uses);
-        if name != "redis" {
-            imports.extend(circular(&between_siblings(&uses)));
-        }
+        imports.extend(circular(&between_siblings(&uses)));
         found.extend(imports.iter().map(|import| format!("{name}: {import}\n")));
     }
     assert!(found.is_empty(), "move what these share to a module below them:\n{}", String::from_iter(found));

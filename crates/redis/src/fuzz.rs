@@ -5,8 +5,7 @@ use raftmap_redis_data::collection::Type;
 use raftmap_redis_data::dump::{Item, Reader};
 use raftmap_redis_data::reply::{Reply, Version};
 use raftmap_redis_data::request::{Request, Requests};
-
-use crate::script::round_trip;
+use raftmap_redis_lua::round_trip;
 
 /// The requests in some bytes that arrive in parts of this size, and whether an error follows them.
 fn parse(bytes: &[u8], part_bytes: usize) -> (Vec<Request>, bool) {

@@ -35,7 +35,6 @@ mod memory;
 mod pubsub;
 mod relay;
 mod run;
-mod script;
 mod server;
 mod unit;
 
@@ -53,7 +52,7 @@ pub use raftmap_redis_data::collection::{Kind, SORTED_MEMBER_BYTES_MAX, encode_c
 pub use raftmap_redis_data::dump;
 use raftmap_redis_data::limits::Limits;
 pub use raftmap_redis_data::source::{DATABASES, map_of_database};
-use raftmap_redis_data::{command, draft, limits, number, refusal, reply, request, source};
+use raftmap_redis_lua::Scripts;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -66,7 +65,6 @@ use self::map::databases::Databases;
 use self::map::receipts::Receipts;
 use self::relay::{Mesh, Relay};
 use self::run::Runner;
-use self::script::Scripts;
 use self::server::sentinel::ClientRoute;
 use self::server::stats::Stats;
 use self::server::{Purpose, Server};

@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use raftmap::front::{HeldMemory, end_snapshots_before};
 use raftmap::memory::{is_exhausted, limit_bytes};
 use raftmap::node::Node;
-pub(crate) use raftmap_redis_data::memory::meter;
 use raftmap_redis_data::memory::{Share, UNCOUNTED_BYTES_MAX, claimed_for_reply, work_bytes_of};
 use raftmap_redis_data::refusal::Refusal;
 use tokio::time::{sleep, timeout};

@@ -9,13 +9,14 @@ use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal, SYNTAX};
 use raftmap_redis_data::reply::{OK, Reply};
 use raftmap_redis_data::request::integer;
 use raftmap_redis_data::source::database_of;
+use raftmap_redis_lua as script;
 
 use super::Connection;
 use crate::map::scan::{self, KeyFilter};
 use crate::map::{MapError, databases};
 use crate::pubsub::TopicKind;
+use crate::server;
 use crate::server::{info, sentinel};
-use crate::{script, server};
 
 impl Connection<'_> {
     /// Runs a command that concerns all keys, the server or the connection.

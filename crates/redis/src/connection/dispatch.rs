@@ -10,12 +10,12 @@ use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal};
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;
 use raftmap_redis_data::source::{database_of, map_of_database, none_selected};
+use raftmap_redis_lua as script;
 
 use super::Connection;
 use super::pipeline::{Planned, ReplyKind};
 use crate::map::MapError;
 use crate::pubsub::TopicKind;
-use crate::script;
 use crate::unit::{Step, Task, Unit};
 
 impl<'a> Connection<'a> {

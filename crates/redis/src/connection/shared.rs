@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use raftmap_redis_data::limits::Limits;
+use raftmap_redis_lua::Scripts;
 use tokio_util::sync::CancellationToken;
 
 use super::password::RedisPassword;
@@ -10,7 +11,6 @@ use crate::map::databases::Databases;
 use crate::map::receipts::Receipts;
 use crate::relay::{Mesh, Relay};
 use crate::run::Runner;
-use crate::script::Scripts;
 use crate::server::Server;
 
 /// Only connections see all of this. Each part holds the others that it needs.

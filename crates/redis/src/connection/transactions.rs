@@ -10,13 +10,13 @@ use raftmap_redis_data::limits::WORD_BYTES;
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::{OK, Reply};
 use raftmap_redis_data::source::database_of;
+use raftmap_redis_lua as script;
 
 use super::Connection;
 use super::pipeline::{Planned, ReplyKind};
 use super::queued::{KeylessCommands, Queued};
 use crate::map::{Map, MapError};
 use crate::run::{self, Origin};
-use crate::script;
 use crate::unit::{Step, Task, Unit};
 
 /// Other clients are served after so many commands of a transaction have been prepared.

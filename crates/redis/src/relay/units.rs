@@ -13,9 +13,9 @@ use raftmap_redis_data::command::{self, Run};
 use raftmap_redis_data::draft::KeyState;
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::source::{DATABASES, map_of_database};
+use raftmap_redis_lua::{Script, ScriptCall};
 
 use super::results::take_text;
-use crate::script::{Script, ScriptCall};
 use crate::unit::{Step, Task, Unit};
 
 const COMMAND: u8 = 0;

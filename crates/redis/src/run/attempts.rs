@@ -15,6 +15,7 @@ use raftmap_redis_data::draft::{Draft, Uncommitted};
 use raftmap_redis_data::limits::Size;
 use raftmap_redis_data::refusal::{KEYS_ARE_BUSY, KEYS_KEEP_CHANGING, Refusal};
 use raftmap_redis_data::reply::Reply;
+use raftmap_redis_lua as script;
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -27,7 +28,6 @@ use super::runner::Runner;
 use super::script_host::{HostedInterpreter, Port};
 use super::serving::Serving;
 use crate::map::{Committed, Map, MapError, Snapshot};
-use crate::script;
 use crate::unit::{Key, Unit};
 
 /// The pause between two checks of the feature level of a new cluster.

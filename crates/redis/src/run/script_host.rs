@@ -14,13 +14,13 @@ use raftmap_redis_data::draft::Draft;
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;
+use raftmap_redis_lua::{Host, Interpreter, ScriptCall, stop_script};
 use tokio::runtime::Handle;
 
 use crate::map::MapError;
 use crate::map::databases::Databases;
 use crate::map::scan::{self, KeyFilter};
 use crate::pubsub::{self, Numbers};
-use crate::script::{Host, Interpreter, ScriptCall, stop_script};
 use crate::server::info::info;
 use crate::server::sentinel::ClientRoute;
 use crate::server::{self, Server};

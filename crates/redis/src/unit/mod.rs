@@ -13,12 +13,12 @@ use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;
 use raftmap_redis_data::timers;
+use raftmap_redis_lua::ScriptCall;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use self::direct::Direct;
 use crate::map::MapError;
 use crate::memory::Claim;
-use crate::script::ScriptCall;
 
 /// A unit with more bytes than this needs a draft, since the map would refuse its operations.
 const DIRECT_BYTES_MAX: usize = 1 << 20;

@@ -89,7 +89,7 @@ fn a_test_follows_each_server_flag_in_the_messages_that_both_commands_share() {
 #[test]
 fn a_test_follows_each_server_flag_in_the_messages_of_the_redis_port() {
     let help = run(raftmap().args(["serve", "--help"])).text();
-    let recommended = recommended_by(&["redis", "redis-data"], &help);
+    let recommended = recommended_by(&["redis", "redis-data", "redis-lua"], &help);
     assert!(recommended.contains("redis-write-keys-max"));
     let followed = followed_in(concat!(include_str!("redis_access.rs"), include_str!("redis_limits.rs")));
     assert_eq!(&recommended - &followed, BTreeSet::new(), "add tests to redis_access.rs or redis_limits.rs");

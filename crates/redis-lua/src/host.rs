@@ -8,6 +8,13 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
+use raftmap_redis_data::command::{self, Command, ConnectionCommand, Run};
+use raftmap_redis_data::draft::Draft;
+use raftmap_redis_data::number::format_double;
+use raftmap_redis_data::refusal::Refusal;
+use raftmap_redis_data::reply::{OK, Reply, Version};
+use raftmap_redis_data::request::Request;
+use raftmap_redis_data::source::{database_of, none_selected};
 
 use super::budget;
 use super::call::Call;
@@ -15,16 +22,9 @@ use super::pop::Pop;
 use super::progress::Progress;
 use super::tables::build;
 use super::values::from_reply;
-use crate::command::{self, Command, ConnectionCommand, Run};
-use crate::draft::Draft;
-use crate::number::format_double;
-use crate::refusal::Refusal;
-use crate::reply::{OK, Reply, Version};
-use crate::request::Request;
-use crate::source::{database_of, none_selected};
 
 /// What one run of a script needs from its server.
-pub(crate) trait Host {
+pub trait Host {
     /// Stands for the user. Runs share an engine only if this is the same allocation.
     fn user(&self) -> Arc<dyn Any>;
 

@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 use mlua::debug::Debug;
 use mlua::{HookTriggers, Lua, VmState};
+use raftmap_redis_data::limits::{Limits, ReplyLimit};
+use raftmap_redis_data::memory::meter;
+use raftmap_redis_data::refusal::Refusal;
 
 use super::deadline::{Deadline, Work};
-use crate::limits::{Limits, ReplyLimit};
-use crate::memory::{meter, work_bytes};
-use crate::refusal::Refusal;
 
 /// Lua calls the hook after this many instructions, and at the times that `lua/additions.h` describes.
 const HOOK_INSTRUCTIONS: u32 = 10_000;
@@ -35,8 +35,8 @@ struct Turn;
 
 impl Turn {
     /// A single step can allocate `bytes` before the script claims them.
-    fn wait(bytes: usize) -> Self {
-        let turns = (work_bytes() / bytes).clamp(1, TURNS);
+    fn wait(bytes: usize, work_bytes: usize) -> Self {
+        let turns = (work_bytes / bytes).clamp(1, TURNS);
         let taken = TAKEN_TURNS.lock().unwrap_or_else(PoisonError::into_inner);
         *TURN_IS_FREE.wait_while(taken, |taken| *taken >= turns).unwrap_or_else(PoisonError::into_inner) += 1;
         Self
@@ -56,6 +56,8 @@ struct Budget {
     deadline: Deadline,
     /// The limit of Lua's values, without garbage.
     bytes_max: usize,
+    /// The size of the server's working memory.
+    work_bytes: usize,
     reply: ReplyLimit,
     /// Lua 5.1 collects by the number of objects, and never because memory is short. So this size forces a collection.
     collect_at_bytes: usize,
@@ -87,7 +89,7 @@ impl Budget {
         }
         if bytes > SMALL_BYTES_MAX && self.turn.is_none() && self.stopped.is_none() {
             let asked = Instant::now();
-            self.turn = Some(Turn::wait(self.allocation_bytes_max()));
+            self.turn = Some(Turn::wait(self.allocation_bytes_max(), self.work_bytes));
             self.began += asked.elapsed();
         }
     }
@@ -121,7 +123,8 @@ pub(super) fn begin(limits: &Limits) -> Guard {
     BUDGET.set(Some(Budget {
         began: Instant::now(),
         deadline: Deadline::new(limits.write_keys_max),
-        bytes_max: largest.saturating_mul(COPIES).min(work_bytes() / 3 * 2).max(SMALL_BYTES_MAX),
+        bytes_max: largest.saturating_mul(COPIES).min(limits.work_bytes() / 3 * 2).max(SMALL_BYTES_MAX),
+        work_bytes: limits.work_bytes(),
         reply: limits.reply(),
         collect_at_bytes: SMALL_BYTES_MAX,
         turn: None,

@@ -1,8 +1,7 @@
 //! The first line of a script for Redis 7: `#!lua flags=no-writes`.
 
 use bytes::Bytes;
-
-use crate::refusal::Refusal;
+use raftmap_redis_data::refusal::Refusal;
 
 /// What a script declares about itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -4,17 +4,20 @@ use std::sync::Arc;
 
 use aws_lc_rs::digest;
 use bytes::Bytes;
+use raftmap_redis_data::refusal::Refusal;
 
 use super::header::Header;
-use crate::refusal::Refusal;
 
 /// The maximum size of a script.
 const SCRIPT_BYTES_MAX: usize = 1 << 20;
 
+/// A script whose header is valid. It is not compiled yet.
 #[derive(Debug)]
-pub(crate) struct Script {
-    pub(crate) source: Bytes,
-    pub(crate) hash: String,
+pub struct Script {
+    /// The text that the client has sent.
+    pub source: Bytes,
+    /// Its name for `EVALSHA`.
+    pub hash: String,
     pub(super) header: Header,
     /// The source without its header.
     pub(super) code: Bytes,
@@ -28,7 +31,8 @@ pub(super) fn hash(source: &[u8]) -> String {
 }
 
 impl Script {
-    pub(crate) fn parse(source: &[u8]) -> Result<Self, Refusal> {
+    /// Checks the size, and reads the header.
+    pub fn parse(source: &[u8]) -> Result<Self, Refusal> {
         if source.len() > SCRIPT_BYTES_MAX {
             return Err(Refusal(format!("ERR a script is limited to {SCRIPT_BYTES_MAX} bytes").into()));
         }
@@ -40,10 +44,13 @@ impl Script {
 
 /// A script to run, with its arguments.
 #[derive(Debug)]
-pub(crate) struct Call {
-    pub(crate) script: Arc<Script>,
-    pub(crate) keys: Vec<Bytes>,
-    pub(crate) arguments: Vec<Bytes>,
+pub struct Call {
+    /// What is run.
+    pub script: Arc<Script>,
+    /// Its table `KEYS`.
+    pub keys: Vec<Bytes>,
+    /// Its table `ARGV`.
+    pub arguments: Vec<Bytes>,
     /// Whether it may change keys.
-    pub(crate) writes: bool,
+    pub writes: bool,
 }

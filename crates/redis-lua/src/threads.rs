@@ -23,10 +23,7 @@ fn idle() -> MutexGuard<'static, Vec<(ThreadId, Sender<Work>)>> {
 
 /// Calls `run` on a thread that may block, and whose stack is large enough for any script. Then calls `done` with the
 /// result, unless `run` panics or no thread can be started.
-pub(crate) fn spawn<T: 'static>(
-    run: impl FnOnce() -> T + Send + 'static,
-    done: impl FnOnce(T) + Send + 'static,
-) {
+pub fn spawn<T: 'static>(run: impl FnOnce() -> T + Send + 'static, done: impl FnOnce(T) + Send + 'static) {
     let work: Work = Box::new(move || {
         let result = run();
         Box::new(move || done(result))

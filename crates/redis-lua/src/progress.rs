@@ -6,10 +6,10 @@ use std::hash::{BuildHasher, Hash};
 
 use bytes::Bytes;
 use foldhash::quality::FixedState;
+use raftmap_redis_data::command::Command;
+use raftmap_redis_data::reply::Reply;
 
 use super::deadline::Work;
-use crate::command::Command;
-use crate::reply::Reply;
 
 /// The first commands are not examined unless their replies are large, so most scripts never need the filter.
 const IGNORED_COMMANDS: usize = 100;
@@ -112,8 +112,9 @@ impl Progress {
 
 #[cfg(test)]
 mod tests {
+    use raftmap_redis_data::command::find;
+
     use super::*;
-    use crate::command::find;
 
     /// Whether a loop on one key still earns time after a while. `#` is the number of the round.
     fn keeps_earning(body: &str) -> bool {

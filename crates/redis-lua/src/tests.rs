@@ -6,11 +6,11 @@ use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
+use raftmap_redis_data::limits::Limits;
+use raftmap_redis_data::reply::Reply;
 
 use super::engine::{compile, engine, evaluate};
 use super::{Script, ScriptCall, budget, spawn};
-use crate::limits::Limits;
-use crate::reply::Reply;
 
 /// Runs a script that uses no commands. Returns its text, with escapes for bytes that are not printable, or its error.
 fn run_with(limits: Limits, code: &str, arguments: Vec<Bytes>) -> Result<String, String> {

@@ -1,4 +1,18 @@
 //! Lua 5.1 scripts, with the libraries that Redis provides. Like a command, a script runs on a draft and is atomic.
+//!
+//! A server turns `EVAL` into a [`ScriptCall`] with [`call_of`], gets a thread from [`spawn`], and passes the call and a
+//! draft to an [`Interpreter`] there. For all that is not in the draft, the script calls the server's [`Host`].
+//!
+//! | module | task |
+//! |---|---|
+//! | `call`, `header` | a script, its flags and its arguments |
+//! | `engine`, `threads`, `prelude.lua` | sandboxed Lua engines, and their reuse |
+//! | `host`, `pop` | `redis.call` |
+//! | `budget`, `deadline`, `progress` | limits of time and memory |
+//! | `values`, `tables` | converts between replies and Lua's values |
+//! | `json`, `json_decode`, `json_settings`, `pack`, `structs`, `bits` | `cjson`, `cmsgpack`, `struct` and `bit` |
+//!
+//! `build.rs` compiles Lua with the edits in `lua/edits.rs`.
 
 mod bits;
 mod budget;
@@ -24,15 +38,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use indexmap::IndexMap;
+use raftmap_redis_data::command::{ConnectionCommand, wrong_number};
+use raftmap_redis_data::refusal::{NOT_AN_INTEGER, Refusal};
+use raftmap_redis_data::request::integer;
 
 use self::call::hash;
-pub(crate) use self::call::{Call as ScriptCall, Script};
-pub(crate) use self::engine::{Interpreter, check, round_trip};
-pub(crate) use self::host::Host;
-pub(crate) use self::threads::spawn;
-use crate::command::{ConnectionCommand, wrong_number};
-use crate::refusal::{NOT_AN_INTEGER, Refusal};
-use crate::request::integer;
+pub use self::call::{Call as ScriptCall, Script};
+pub use self::engine::{Interpreter, check, round_trip};
+pub use self::host::Host;
+pub use self::threads::spawn;
 
 /// The maximum number of cached scripts, and their maximum size together. Clients send a script again if it is no
 /// longer cached.
@@ -41,14 +55,15 @@ const SCRIPTS_BYTES_MAX: usize = 32 << 20;
 
 /// The cached scripts by their hashes, the latest one last.
 #[derive(Default)]
-pub(crate) struct Scripts(Mutex<IndexMap<String, Arc<Script>>>);
+pub struct Scripts(Mutex<IndexMap<String, Arc<Script>>>);
 
 impl Scripts {
     fn lock(&self) -> MutexGuard<'_, IndexMap<String, Arc<Script>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn add(&self, source: &Bytes) -> Result<Arc<Script>, Refusal> {
+    /// Caches a script, and evicts the oldest ones to make room.
+    pub fn add(&self, source: &Bytes) -> Result<Arc<Script>, Refusal> {
         // SHA-1 has collisions.
         if let Some(known) = self.find(hash(source).as_bytes()).filter(|known| known.source == source) {
             return Ok(known);
@@ -62,22 +77,24 @@ impl Scripts {
         Ok(script)
     }
 
-    pub(crate) fn find(&self, hash: &[u8]) -> Option<Arc<Script>> {
+    /// Looks a script up by its hash, in upper or lower case.
+    pub fn find(&self, hash: &[u8]) -> Option<Arc<Script>> {
         self.lock().get(&std::str::from_utf8(hash).ok()?.to_ascii_lowercase()).cloned()
     }
 
-    pub(crate) fn forget_all(&self) {
+    /// `SCRIPT FLUSH`.
+    pub fn forget_all(&self) {
         self.lock().clear();
     }
 }
 
 /// Stops the script that runs on this thread, even if it catches errors.
-pub(crate) fn stop_script(reason: &str) {
+pub fn stop_script(reason: &str) {
     budget::stop(reason);
 }
 
 /// The call that `EVAL` or a similar command makes.
-pub(crate) fn call_of(
+pub fn call_of(
     scripts: &Scripts,
     command: ConnectionCommand,
     words: &[Bytes],

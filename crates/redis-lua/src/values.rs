@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 use mlua::{Lua, Value};
+use raftmap_redis_data::number::format_double;
+use raftmap_redis_data::reply::{Reply, Version};
 
 use super::budget;
 use super::tables::sequence;
-use crate::number::format_double;
-use crate::reply::{Reply, Version};
 
 /// The maximum nesting depth of a reply. It is needed because a table can contain itself.
 const DEPTH_MAX: usize = 100;
@@ -118,8 +118,9 @@ fn counted(reply: Reply, bytes: &mut usize) -> mlua::Result<Reply> {
 
 #[cfg(test)]
 mod tests {
+    use raftmap_redis_data::limits::Limits;
+
     use super::*;
-    use crate::limits::Limits;
 
     /// Whether the value fits into the last 4 KiB of a reply of this size.
     fn fits(value: &Value, reply_mib: usize, write_mib: usize) -> bool {

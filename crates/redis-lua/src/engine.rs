@@ -9,6 +9,10 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value};
+use raftmap_redis_data::draft::Draft;
+use raftmap_redis_data::refusal::Refusal;
+use raftmap_redis_data::reply::Reply;
+use raftmap_redis_data::request::Request;
 
 use super::call::{Call, Script, hash};
 use super::deadline::Work;
@@ -17,10 +21,6 @@ use super::host::Host;
 use super::tables::{build, sequence};
 use super::values::to_reply;
 use super::{bits, budget, host, json, pack, structs};
-use crate::draft::Draft;
-use crate::refusal::Refusal;
-use crate::reply::Reply;
-use crate::request::Request;
 
 /// The maximum number of engines that a thread keeps, and the memory that each may use between runs.
 const KEPT_MAX: usize = 32;
@@ -36,7 +36,7 @@ thread_local! {
 /// A script never sees what another script or another user has left in an engine. But creating one and compiling the
 /// script take much longer than most scripts run, so the runs of one script by one user share it. If they have changed a
 /// library or a global variable, the next batch gets a new one.
-pub(crate) struct Interpreter {
+pub struct Interpreter {
     engines: Vec<Loaded>,
 }
 
@@ -51,14 +51,14 @@ struct Loaded {
 
 impl Interpreter {
     /// Takes the engines that this thread has kept. It gets them back on drop.
-    pub(crate) fn of_this_thread() -> Self {
+    pub fn of_this_thread() -> Self {
         drop_changed_engines();
         Self { engines: KEPT.take() }
     }
 
     /// Runs a script. Returns its reply, the draft with its changes and, if `needs_undo`, the request that reverts a
     /// script that only pops. Fails if the script is stopped.
-    pub(crate) fn run(
+    pub fn run(
         &mut self,
         call: &Arc<Call>,
         host: Rc<dyn Host>,
@@ -127,7 +127,7 @@ pub(super) fn compile(lua: &Lua, code: &[u8]) -> Result<Function, Refusal> {
 }
 
 /// Checks that a script can be compiled.
-pub(crate) fn check(source: &Bytes) -> Result<(), Refusal> {
+pub fn check(source: &Bytes) -> Result<(), Refusal> {
     let (_, code) = Header::parse(source)?;
     compile(&edited_lua(StdLib::NONE, LuaOptions::default()).map_err(no_engine)?, &code).map(drop)
 }
@@ -136,7 +136,7 @@ pub(crate) fn check(source: &Bytes) -> Result<(), Refusal> {
 ///
 /// # Panics
 /// If the check fails.
-pub(crate) fn round_trip(check: &str, input: &[u8]) {
+pub fn round_trip(check: &str, input: &[u8]) {
     fn load() -> mlua::Result<(Table, Lua)> {
         let lua = engine()?;
         Ok((lua.load(include_str!("round_trips.lua")).eval()?, lua))

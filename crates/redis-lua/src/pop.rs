@@ -2,14 +2,14 @@
 //! that way. Only the reply has such an element, so it needs a receipt.
 
 use bytes::Bytes;
+use raftmap_redis_data::command::{self, Command};
+use raftmap_redis_data::draft::Draft;
+use raftmap_redis_data::number::format_double;
+use raftmap_redis_data::refusal::Refusal;
+use raftmap_redis_data::reply::Reply;
+use raftmap_redis_data::request::Request;
 
 use super::call::Call;
-use crate::command::{self, Command};
-use crate::draft::Draft;
-use crate::number::format_double;
-use crate::refusal::Refusal;
-use crate::reply::Reply;
-use crate::request::Request;
 
 /// What the writes of a script amount to so far.
 pub(super) enum Pop {

@@ -4,12 +4,12 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use mlua::{Lua, Table, Value};
+use raftmap_redis_data::number::general;
 
 use super::budget;
 use super::json_decode::decode;
 use super::json_settings::{InvalidNumbers, JsonSettings, functions};
 use super::tables::{build, table};
-use crate::number::general;
 
 /// A text is escaped in parts of this size, because that can make it six times as long.
 const PART_BYTES: usize = 16 << 10;

@@ -1,7 +1,7 @@
 /* What edits.rs adds to Lua 5.1. It is included at the end of lstate.h.
  *
  * Lua calls its hook after a number of instructions, but one instruction can take hours or allocate gigabytes. With these
- * additions, it also calls the hook in each second and after each allocated MiB. src/script/budget.rs decides the rest. */
+ * additions, it also calls the hook in each second and after each allocated MiB. src/budget.rs decides the rest. */
 
 #include <stdint.h>
 #include <string.h>
