@@ -617,7 +617,13 @@ mod tests {
         tables.tree.major_compact(1 << 20, 0).unwrap();
         add_run(4);
         assert!(matches!(check(TableStats::next_part), Merge::Slice { .. }));
-        assert!(matches!(check(TableStats::next_part), Merge::Part { .. }));
+        // The first parts may only move a slice, which writes nothing.
+        let mut parts = 0;
+        while matches!(tables.stats().next_part(&room(1 << 30)), Some(Merge::Part { .. })) {
+            check(TableStats::next_part);
+            parts += 1;
+        }
+        assert!(parts > 1);
     }
 
     #[test]
