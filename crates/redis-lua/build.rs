@@ -1,4 +1,6 @@
 //! Builds Lua 5.1: copies its sources from the crate `lua-src`, applies `lua/edits.rs`, and compiles them.
+//!
+//! A `[patch]` section or compiler flags in `.cargo` would not reach programs that depend on the crate.
 
 #[path = "lua/edits.rs"]
 mod edits;

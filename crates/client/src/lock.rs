@@ -3,6 +3,8 @@
 //! A lock is a key with an expiry time, which its holder renews. The *token* of a lock is the revision of the write
 //! that took it, so each holder has a higher token than the one before. Programs without this client can use the same
 //! locks, because a lock is only that key.
+//!
+//! Locks need no leases, with which one missed renewal would delete all keys that share a lease.
 
 use std::future::IntoFuture;
 use std::sync::Arc;

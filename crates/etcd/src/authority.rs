@@ -4,6 +4,8 @@
 //! If the first request of a connection has such a value, all its header blocks are filtered. The value is replaced by a
 //! valid one of the same length, so the HPACK tables of both ends evict the same entries (RFC 7541, section 4.1). Other
 //! connections pass unchanged after their first request. So does whatever is malformed: `h2` refuses that.
+//!
+//! This avoids a fork of `h2`. When you upgrade it, check that it still refuses the same values and malformed frames.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

@@ -21,6 +21,8 @@
 //! | `health`, `metrics` | probes, and etcd's metrics |
 //! | `database` | etcd's files |
 //! | `program` | a server in place of the program `etcd` |
+//!
+//! The server reports etcd version 3.7.0, the first with `RangeStream`. kubeadm 1.34.3 refuses versions below 3.5.24.
 
 mod auth;
 mod authority;

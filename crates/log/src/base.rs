@@ -8,6 +8,9 @@
 //! ```
 //! Index and term of the base are in the record's header. The record itself tells which entries remain, so that
 //! recovery does not need earlier entries, whose segments may have been removed.
+//!
+//! One record is one commit point: after a crash, a server finds either the old log and state or the new ones. So the
+//! base also records that a state was rejected, and files are deleted only when a durable base does not need them.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raftmap_raft::{Base, LogIndex, LogPosition, Membership, MembershipError, StateId, Term};

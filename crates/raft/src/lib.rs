@@ -39,7 +39,7 @@
 //! | round | a numbered set of heartbeats; replies from a quorum confirm leadership for the reads that waited for it |
 //! | rank | a follower's turn to start an election if the leader fails; the most complete log goes first |
 //! | damaged | the disk lost data that the node may have acknowledged; it counts for no quorum until repaired |
-//! | scenario 25 | a bug of another Raft system, by its number in the table in `tests/golden.rs` |
+//! | scenario 25 | a failure scenario, by its number in the table in `tests/golden.rs` |
 //!
 //! **Examples.** `tests/scripts` has short scenarios, each with all messages and disk writes. `tests/random.rs` runs
 //! whole clusters under random faults and checks Raft's guarantees at every step.

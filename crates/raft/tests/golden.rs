@@ -7,7 +7,7 @@
 //!
 //! # Failure scenarios
 //!
-//! Bugs that other Raft systems have shipped. Comments in this repository cite them by number ("scenario 25"). A test
+//! Ways in which a Raft system can fail. Comments in this repository cite them by number ("scenario 25"). A test
 //! without a path is a script in `scripts`. `random.rs` and the simulator check most of them under random faults,
 //! too.
 //!

@@ -1,4 +1,6 @@
 //! When a script is stopped. It starts with 5 s, and earns more time through work. All times count from its start.
+//!
+//! A fixed limit would either stop the drain of a large queue, or let an endless loop hold its keys for minutes.
 
 use std::time::Duration;
 

@@ -1,5 +1,9 @@
 //! Size limits. These constants, and how the size of a response is counted, influence the outcome of an entry, so
 //! changing them needs a new format version.
+//!
+//! A read can return one value that exceeds the limit of a response. A write that would return such a value is refused,
+//! because its result is stored in its session and forwarded in one frame. If the result omitted the value, a client
+//! that takes a key by deleting it would lose it.
 
 use bytes::Bytes;
 

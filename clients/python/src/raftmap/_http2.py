@@ -1,6 +1,7 @@
 """The client's side of HTTP/2 (RFC 9113), as far as POST requests need it. Pure: no clock and no sockets.
 
 The library `h2` takes several times as long for a request as the rest of a call. The tests use it as the server.
+HTTP/1.1 has no pings, and would need a connection for each thread.
 """
 
 from __future__ import annotations

@@ -1,5 +1,8 @@
 //! Which servers belong to the client's cluster, and when the client moves to another cluster. Pure: no clock, no
 //! sockets. All three clients are tested with the cases in `crates/client/tests/affinity.json`.
+//!
+//! Only the endpoints that the user gave can move a client to another cluster, and never away from one that works. A
+//! wrong move writes to the wrong map, while a missed one only fails calls.
 
 use std::collections::BTreeSet;
 

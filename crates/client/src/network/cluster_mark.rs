@@ -1,4 +1,8 @@
 //! How a server says which cluster it belongs to (`docs/api.md`, "Cluster identity").
+//!
+//! Names and addresses repeat, so the identity is a random number, which restores omit. The identity travels in an HTTP
+//! header, because a new field would break released Rust programs. Clients check each connection, because older servers
+//! ignore the header. Servers check each request, because a proxy can change the cluster behind an open connection.
 
 use bytes::Bytes;
 use hyper::HeaderMap;

@@ -13,6 +13,9 @@
 //!
 //! Values are stored as JSON, unless you choose another [`Codec`]. The clients for Python and JavaScript store keys and
 //! values in the same way.
+//!
+//! `insert` does not return the previous value. That would need permission to read, and would report a value of the
+//! wrong type only after replacing it.
 
 mod codec;
 mod error;

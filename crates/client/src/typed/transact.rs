@@ -1,4 +1,10 @@
 //! Read, change, write: optimistic transactions that are repeated after a conflict.
+//!
+//! A transaction names its keys first. So one read gives the function a consistent state, and the function needs no
+//! `await`. Callers can take turns in key order, which rules out deadlocks.
+//!
+//! Between clients, pauses make fairness likely. A lock for each contended key would be a hidden key in the user's map,
+//! and every writer would have to know about it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

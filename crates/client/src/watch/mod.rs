@@ -1,4 +1,7 @@
 //! Watches: the current entries of some keys, then every change to them.
+//!
+//! Each watch has its own task, which can close the stream while the program does not read. Sharing timers and channels
+//! would save little: with 10,000 watchers, they take 9 % of the time of client and servers.
 
 mod interruption;
 mod mirror;

@@ -2,6 +2,8 @@
 //!
 //! The contents of the database become log entries, which a new state machine applies. Members that convert the same
 //! snapshot get the same digest, and only those accept each other.
+//!
+//! Converting the database to a backup first would need a second copy.
 
 use std::fs::File;
 use std::io::{self, BufReader};

@@ -4,6 +4,9 @@
 //! file is not read while it is being written. It takes effect as a whole, and only if it is valid. Otherwise, the
 //! previous version stays in use, a warning gives the reason, and loading is retried at each check: the cause may be
 //! permissions, or too many open files. [`read_anew`] reloads all files immediately.
+//!
+//! Polling needs nobody to send a signal at the right moment. `inotify` would miss changes on network file systems and
+//! behind symbolic links.
 
 use std::fmt::Display;
 use std::fs;

@@ -1,4 +1,7 @@
 //! Creates the data directory of a server of a new cluster from a backup.
+//!
+//! The cluster gets a new name, ID and certificates, so that it and the lost servers reject each other. Otherwise, they
+//! could return and form a second cluster of that name, which also acknowledges writes.
 
 use std::error::Error;
 use std::fs::{self, File};

@@ -22,6 +22,9 @@
 //! cluster.start(leader).await?;
 //! # Ok(()) }
 //! ```
+//!
+//! This is no crate of its own, because released programs use this path, and `raftmap` could not re-export a crate that
+//! depends on it.
 
 mod agreement;
 mod create;

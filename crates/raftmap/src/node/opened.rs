@@ -1,4 +1,7 @@
 //! Opens the log and the state machine when a node starts.
+//!
+//! If the state machine is older than the base after a restart, the server moves it aside, keeps voting, and fetches a
+//! snapshot. If the directory of the state machine is missing, the server counts as damaged.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,5 +1,8 @@
 //! Decides on which thread rows are read. The thread that serves the client is fastest. But if reads have to wait for
 //! the disk, all clients of that thread would wait too. Reads then go to other threads.
+//!
+//! A value that is not in the page cache moves only its own get. lsm-tree has no cache-only read, so all reads move
+//! while those of tables wait for the disk.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

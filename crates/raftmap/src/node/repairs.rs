@@ -1,4 +1,4 @@
-//! Repairs damaged values with the copies of other servers (docs/decisions.md, "Damaged values").
+//! Repairs damaged values with the copies of other servers.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;

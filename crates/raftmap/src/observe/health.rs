@@ -1,4 +1,7 @@
 //! The health checks that several ports serve.
+//!
+//! The liveness check ignores disk space, because a restart frees none. etcd's `/health?serializable=true` differs in
+//! this.
 
 use futures::{Stream, stream};
 use http::{StatusCode, Uri};

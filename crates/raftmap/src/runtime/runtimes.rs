@@ -1,4 +1,8 @@
 //! The threads of the replica and of the peer connections. Heartbeats never wait for work on client requests.
+//!
+//! The busiest thread limits the rate of writes. So from four cores on, the replica, the peer connections and the state
+//! machine each have one. Then a write needs four more wake-ups. That adds latency if few clients write, and lowers the
+//! rate on a machine with two cores. `--cores 3` avoids the wake-ups, but leaves only two threads for clients.
 
 use std::convert::Infallible;
 use std::io;

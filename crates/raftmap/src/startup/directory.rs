@@ -2,6 +2,9 @@
 //!
 //! A server without data asks the others first. If they are a running cluster, it joins once it is listed as a new
 //! member. Otherwise it becomes an initial member, and the formation of the cluster decides whether it may vote.
+//!
+//! So the same command works for the first start, for each restart and after a lost disk. A server whose disk is not
+//! mounted does not create new data.
 
 use std::collections::BTreeSet;
 use std::fs::File;

@@ -1,4 +1,6 @@
 //! The types of keys, and how the value of a key shows its type.
+//!
+//! The type is a reserved prefix. A field in each row would change every format for one kind of client.
 
 use bytes::BufMut;
 use raftmap_state::{LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES};

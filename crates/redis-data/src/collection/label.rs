@@ -3,6 +3,9 @@
 //! A new label lies between those of its neighbors. Always taking the middle would use up a bit for each member that
 //! is added in order, as jobs with a counter or a time are. So the nth label of such a streak takes only an nth of the
 //! free range, and a million of them use up 20 bits.
+//!
+//! Jobs often have the same score and a long common prefix. With a digest in place of the label, each pop or rank would
+//! have to read and sort all of them.
 
 use bytes::{Buf, Bytes};
 

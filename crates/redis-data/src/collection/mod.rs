@@ -4,6 +4,10 @@
 //! Hashes, sets and sorted sets are a [`Collection`]: a map of names to values. A set's values are empty, a sorted set's
 //! are scores. A small one is one value of the map. Above a size limit, it is converted to one row per element
 //! (`large`), and is never converted back.
+//!
+//! A hash with a long field or value is converted early: job libraries change short fields beside a job's data, and
+//! should not rewrite that each time. Other hashes stay one value for longer, which keeps the order of their fields, as
+//! Redis does.
 
 mod field_expiry;
 mod hidden;

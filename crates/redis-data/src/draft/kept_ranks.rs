@@ -1,4 +1,8 @@
 //! Keeps the [`Ranks`] of busy sorted sets from one draft to the next.
+//!
+//! A rank in rows needs a scan on each of four levels, which costs more once the rows are spread over several tables.
+//! Reads still use the rows while the set is being changed: a copy for each revision would take up to several megabytes
+//! per batch.
 
 use std::sync::{Mutex, PoisonError};
 

@@ -1,4 +1,7 @@
 //! Keeps a draft within its limits.
+//!
+//! The size of a script's draft is known only while the script runs. A draft that outgrows its size class is discarded,
+//! and the script runs again when the next class has room. So no script holds a large draft while it waits for memory.
 
 use bytes::Bytes;
 use raftmap_state::Operation;

@@ -3,6 +3,9 @@
 //! Such a key has the provisional revision of the last draft that has set it. The transaction of the new draft then
 //! requires that this [predecessor](raftmap_state::Predecessor) has succeeded, and still is the last one. So a wrong
 //! guess costs an attempt, and nobody sees its replies.
+//!
+//! A transaction identifies a predecessor by session and sequence number. A predicted revision could belong to an entry
+//! of another leader. A batch with predecessors writes a log entry even if it changes nothing.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included};

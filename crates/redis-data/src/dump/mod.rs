@@ -7,6 +7,8 @@
 //!
 //! [`Reader`] holds one value in memory at a time. It does not trust lengths: memory grows in proportion to
 //! the bytes that it has read. It stops at the end marker and does not verify the checksum after it.
+//!
+//! The crate `rdb` is not used, because it reads neither current dumps nor the expiry of fields.
 
 mod complete;
 mod encode;

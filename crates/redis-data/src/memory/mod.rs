@@ -3,6 +3,11 @@
 //! While a unit runs, the [`meter`] adds up what it takes, including what applying its changes will take, and raises the
 //! [`Share`] of its client. If the pool is short, the draft is discarded, and the unit runs again when there is room. So
 //! nothing waits for this memory while it holds some. A reply keeps its claim until it is sent.
+//!
+//! A committed entry cannot be refused, and a server that runs out of memory while it applies one does so again at each
+//! start. So writes are admitted by this estimate, and the rows of a large one count until they are on disk. The size
+//! of the process would not do: it includes what the allocator keeps and what an embedding program uses, and tells
+//! nothing about followers.
 
 pub mod meter;
 

@@ -3,6 +3,11 @@
 //! Delaying only the reply to a wrong password would not help: a guesser could take the silence as its answer, and try
 //! again on another connection. So checks take turns, and a wrong password delays the next turn. A right one delays
 //! nobody.
+//!
+//! Blocking an address instead would let one client with an old password lock out all others behind the same proxy.
+//!
+//! The password exists because many programs can only be configured with a URL. It can be guessed, so no other port
+//! accepts it. It is not in the users file, whose hashes are fast: that file would have to be secret.
 
 use std::collections::{HashMap, VecDeque};
 use std::fmt;

@@ -1,4 +1,7 @@
 //! Handles the requests that have arrived together. Their commands on keys are collected, and run in one step.
+//!
+//! A connection has one batch in flight. A batch can run again after a conflict, move to the leader, or wait for a
+//! large write. In each case, a later batch could take effect before it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

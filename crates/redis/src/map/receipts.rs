@@ -1,4 +1,6 @@
 //! Deletes the [receipts](raftmap_redis_data::timers) of items that have reached their clients.
+//!
+//! Each receipt has its own deadline, so no key has to show that its server is alive.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! The numbers of subscribers at all servers. Each server has a copy, so that counting takes no round trip.
+//!
+//! In the log, each subscription would need a disk sync, and Celery subscribes for each result. At the leader, each
+//! election would lose the counts, and the leader may have no Redis port.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 

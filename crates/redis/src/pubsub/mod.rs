@@ -8,6 +8,9 @@
 //! | `queue` | the messages that wait for a connection |
 //! | `broker` | connects the subscribers to the node |
 //! | `counts`, `report` | the numbers of subscribers at all servers, and `PUBSUB` |
+//!
+//! Messages come from a queue of the state machine. A watch would lose them when a large write or a dropped map resets
+//! it.
 
 mod broker;
 mod counts;

@@ -1,4 +1,8 @@
 //! `PUBSUB`.
+//!
+//! In cluster mode, replicas return a count of 0. Socket.IO adds up the counts of all nodes with ioredis, and those of
+//! the primaries with node-redis, so both sums are correct. ioredis can keep outdated roles, so for this library,
+//! `READONLY` alone marks a replica.
 
 use bytes::Bytes;
 use raftmap::users::Rights;

@@ -1,4 +1,8 @@
 //! The keys whose writes a follower forwards. It has no I/O and no clock.
+//!
+//! The leader tells followers for which keys they must forward commands. Otherwise, a follower's `INCR`, which never
+//! conflicts, could starve a script at the leader. During a large write, they forward all writes, because a million
+//! keys are too many to announce.
 
 use std::time::{Duration, Instant};
 

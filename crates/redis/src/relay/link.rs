@@ -1,4 +1,6 @@
 //! A follower's link to its leader.
+//!
+//! A unit whose reply is lost is not repeated. That would be safe only if the log stored every reply.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

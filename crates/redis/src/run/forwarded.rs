@@ -1,4 +1,7 @@
 //! Runs what followers forward: the leader's end of the links of [`crate::relay`].
+//!
+//! While 16 MiB of replies wait for a follower, the leader starts none of that follower's commands, and its blocked
+//! clients lose their places in line. Closing the link instead would lose the jobs in those replies.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,4 +1,5 @@
-//! Runs a unit that is not small: alone, outside the lanes, and when there is memory for it.
+//! Runs a unit that is not small: alone, outside the lanes, and when there is memory for it. Lanes merge, so in a
+//! lane it would hold up commands on unrelated keys.
 //!
 //! One that writes runs at the leader, where it [reserves](super::reservations) its keys. Meanwhile the followers
 //! forward all their writes, so that the reservation covers the cluster.

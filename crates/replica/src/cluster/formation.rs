@@ -12,6 +12,17 @@
 //!
 //! A server that has stored this list never accepts another one. So no second cluster can form while one initial
 //! member of the first still has its data, no matter which disks are lost or when.
+//!
+//! Special cases:
+//!
+//! - If all initial members form a second cluster, an added server keeps its data, and they log the conflict.
+//! - A new server that has received entries and then lost some can join only through a leader, because a leader may
+//!   already have accepted it.
+//! - The list contains the feature level that all initial members support. The first leader raises the cluster to this
+//!   level before it accepts writes. An added server that does not support the level is rejected, even if it was added
+//!   before the raise.
+//! - A cluster that was created by a version without formation has no list. Its members recognize each other by the
+//!   log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

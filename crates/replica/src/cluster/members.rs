@@ -1,4 +1,12 @@
 //! Decides which membership follows from a request to add or remove a server, and which learners become voters.
+//!
+//! Consensus knows only server IDs. An ordinary command before the change, the *member address entry*, says where the
+//! new server is and which member it replaces. So a new address never changes a quorum, and the next leader can
+//! complete an abandoned change.
+//!
+//! A replacement gets a new ID. Servers check data directories against the entries that they have applied, but count
+//! votes by entries that they have only logged. In between, with the same ID, the old disk and the new one could both
+//! vote.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,7 @@
 //! The connected servers, and the reasons to refuse one.
+//!
+//! A server accepts an unknown server that has a valid certificate and the same initial members, because that server
+//! may have joined while this one was offline. Only known members can fetch snapshots or forward commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 

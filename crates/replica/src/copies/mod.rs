@@ -1,4 +1,4 @@
-//! Keeps a copy of a data directory from being taken for the original (docs/decisions.md, "Copied directories"). These
+//! Keeps a copy of a data directory from being taken for the original. These
 //! decisions come before a connection reaches the replica.
 //!
 //! | part | decides |

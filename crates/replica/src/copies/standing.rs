@@ -1,5 +1,15 @@
 //! Decides how a member starts on a copy of its data directory, which may lack votes and entries that it has promised
 //! to keep.
+//!
+//! It exchanges no messages until the others have a leader. If the members with original directories are not a
+//! majority, all voters compare their logs instead. They take part unless
+//!
+//! - a majority lacks an entry that one of them has served, or
+//! - a majority has not voted in the last term that has entries, and has reached no later term.
+//!
+//! Otherwise, copies from different times could elect two leaders in one term, or a leader that overwrites a served
+//! entry. Copies that were made after all members had stopped always pass. If all copies are equally old, nothing shows
+//! that later writes existed. Revisions then repeat, as in etcd.
 
 use raftmap_raft::{LogPosition, RoleName};
 

@@ -1,6 +1,17 @@
 //! Tells a member that has restarted or moved from a *twin*: a second process on a copy of its data directory.
 //!
 //! Both have the member's certificate and identity. The difference is whether the first process still runs.
+//!
+//! So before a server admits an unknown process, it asks at the member's address who runs there. An open connection
+//! alone does not show the original. A server that has just restarted has none, and a copy that merely retries would
+//! win at the original's next restart.
+//!
+//! - A server that restarts within four seconds of losing power or network waits until its old connections have ended.
+//! - A starting server asks all others for this decision, since only some may reach its original.
+//! - A server that has run for 10 s and has a leader ignores a refusal: the other server may have admitted its copy
+//!   during a partition.
+//! - An address at which nobody answers counts as left. Requiring the new process there would make each new pod wait
+//!   for DNS caches.
 
 /// A random number that a server draws at each start. Servers below feature level 18 have the default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

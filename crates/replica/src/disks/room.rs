@@ -1,11 +1,14 @@
-//! Decides what a server with little disk space may still store, so that it need not stop (docs/decisions.md, "Full
-//! disks").
+//! Decides what a server with little disk space may still store, so that it need not stop.
 //!
 //! ```text
 //! free space   nearly full ──────────── floor ─────────────────── last floor ────────── 0
 //! it takes     all entries              entries if the cluster    a few small entries
 //!                                       needs this server         if it is needed
 //! ```
+//!
+//! A follower protects its own disk by ignoring entries. The leader treats that like lost messages, so it also works
+//! under a leader of an earlier version. A large reserve makes a server give up leadership early, but must not stop it
+//! from following.
 
 use raftmap_state::DiskSpace;
 

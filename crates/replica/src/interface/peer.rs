@@ -1,4 +1,16 @@
 //! Messages between replicas.
+//!
+//! Released Rust types cannot gain fields or variants. So the messages in use are exported from modules named `live`,
+//! outside the stable interface, and the released types are deprecated copies. To add a message:
+//!
+//! 1. Add a feature level, and a field in `proto/proto/peer.proto`. A special value in an existing field would hide the
+//!    message from the schema and the compiler.
+//! 2. Add a variant here or in `raft/src/message.rs`, and convert it in `raftmap/src/peers/wire`.
+//! 3. Send the message only if the cluster or the receiver has that level.
+//!
+//! Live and released messages share the types that are equal in both, such as `Forward`, `Heartbeat` and `Reason`.
+//! Before you extend such a type, leave a copy with the same name in the crate's `released.rs`, and export the original
+//! from `live`.
 
 use bytes::Bytes;
 use raftmap_raft::LogIndex;

@@ -1,5 +1,7 @@
 //! The disk space that the log takes, and how it is spread over the entries. Only the log knows what a write costs: an
 //! entry of a few bytes can take two blocks, or share one with hundreds.
+//!
+//! Compaction, the kept tail and `raftmap_log_bytes` all use this measure.
 
 use std::collections::VecDeque;
 

@@ -10,6 +10,9 @@
 //!
 //! Waits are only kept in memory. A server drops them when it loses leadership, the connection to the forwarding
 //! server, or the client.
+//!
+//! With a watch on each server, the next write could be applied before the conditions are checked. Proposing after each
+//! relevant write would miss nothing, but each failed attempt would be a log entry.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

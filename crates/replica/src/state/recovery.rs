@@ -1,7 +1,10 @@
-//! Decides when a restarted server may answer stale reads again (docs/decisions.md, "Recovery before reads").
+//! Decides when a restarted server may answer stale reads again.
 //!
 //! After a crash, the state machine is as it was last made durable, which can be days ago. So the log also records,
 //! about once a second, how far it was applied. Those entries are committed, and need no leader to be applied again.
+//!
+//! Persisting the state that often would write a table each time. A commit index in each batch of the log would miss
+//! the last entries of an idle cluster, and earlier versions could not read it.
 
 use raftmap_raft::{LogIndex, LogPosition, Raft};
 

@@ -1,4 +1,4 @@
-//! The priority of threads that tidy up.
+//! The priority of threads that tidy up. It is low, so that requests go first.
 
 /// Such a thread gets a third of the time of another one that competes with it. With less, other programs on the
 /// machine could keep it from freeing space.

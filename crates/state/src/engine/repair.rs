@@ -2,6 +2,12 @@
 //!
 //! Servers have different addresses for one value, so it is identified by its row. A repair overwrites the record in
 //! its place. No row changes, and open views read the repaired value, too.
+//!
+//! Any copy with the same revision will do, so a server that is ahead or lags can help, too. If only a whole state
+//! could be repaired, one wrong bit on each of three servers would leave no good copy.
+//!
+//! A server needs a snapshot if it must apply an entry to a damaged value that the others have already replaced. So it
+//! does if a value file is missing or truncated, or has a damaged index.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,4 +1,11 @@
 //! What is known of a key without reading a value file.
+//!
+//! Each server decides when it writes its tables, so the location of a value differs between servers, and must not
+//! affect a result. The digest of a rename or a new expiry therefore covers the size of the value, and limits count the
+//! whole row.
+//!
+//! A value that was stored below level 16 has only its pointer in the table, until it is written again or comes in a
+//! snapshot.
 
 use bytes::{Bytes, BytesMut};
 

@@ -8,6 +8,13 @@
 //! PackedTxn or Write ─► blocks ─► Part, Part, … ─► rows of a stage ─► Commit ─► keys
 //!                                                        └─ no commit in time ─► removed
 //! ```
+//!
+//! - A stage expires 30 s after its last part, so a server that fails leaves nothing behind. A new leader continues
+//!   with the stored parts. If a part is missing, the commit changes nothing.
+//! - Only the commit has a session tag. Repeating a part does no harm, and a sequence number that stayed open for
+//!   seconds would block the other writes of its session.
+//! - Rows are not built while the parts arrive, because only the commit decides their revision, expiry times and IDs of
+//!   elements. Each operation would need a second implementation that agrees with the first in every bit.
 
 mod lookahead;
 mod packed;

@@ -4,6 +4,9 @@
 //! log time plus an offset. The leader corrects the offset when cluster time has drifted from real time
 //! ([`crate::live::Body::SetTimeOffset`]). A correction changes the times that clients see, but never the remaining life of a
 //! key.
+//!
+//! Conditions on an earlier `expires_at_ms` then fail. Watches send all entries again, so that a client's copy
+//! does not mix old and new times.
 
 use std::num::NonZeroU64;
 

@@ -6,6 +6,9 @@
 //!
 //! Below level 15, a *small* hash is always stored as one value, so programs also expect it in the results of writes,
 //! in conditions and in watches. Results are replicated: changing what [`Joiner`] returns needs a new level.
+//!
+//! Joining reads the whole hash. So a change is joined only on a server where its value is watched, and job queues do
+//! not pay for it. A watch that resumes on another server may be reset.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 

@@ -25,6 +25,10 @@
 //!
 //! The code is in `write`, `read` and `watch`, and what they share is beside them. Requests and results are in
 //! `model/versioned`, and their encodings in `format/versioned`.
+//!
+//! A change depends on no earlier one, so the history is never merged, and compaction deletes whole files. A sweep
+//! keeps a large deletion atomic in bounded memory. The number of keys in a range is not stored, so the first page of a
+//! list counts them all. A range delete counts them, too, and other writes wait meanwhile.
 
 mod change_row;
 mod lease_table;

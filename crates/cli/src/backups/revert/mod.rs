@@ -3,6 +3,10 @@
 //! The backup is loaded into a temporary state machine, which verifies all of it. `compare` compares that with
 //! the cluster, `plan` lists the keys to change, and `write` changes them. So a repeat finds what an interruption has
 //! left.
+//!
+//! All this runs in the client, so it needs no new kind of log entry, and permissions and watches work as for any
+//! write. Installing the backup as a snapshot would be atomic, but revisions would decrease, and it could not bring
+//! back a single key. A backup of another cluster causes only a warning, because that is how a new cluster is filled.
 
 mod compare;
 mod keys;

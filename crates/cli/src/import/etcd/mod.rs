@@ -2,6 +2,9 @@
 //!
 //! The keys are first copied to temporary files, at one revision. So nothing is written if the source fails, and a slow
 //! cluster does not give the source more time to compact that revision.
+//!
+//! A move from etcd raises the revision, and compacts all earlier ones. Kubernetes objects must keep their revisions,
+//! and a watcher must list again instead of missing changes.
 
 mod copy;
 mod parts;

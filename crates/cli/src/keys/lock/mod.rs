@@ -1,4 +1,6 @@
 //! `raftmap lock`.
+//!
+//! The command gets the fencing token as `RAFTMAP_LOCK_TOKEN`, because `RAFTMAP_TOKEN` is the user's access token.
 
 pub(crate) mod guard;
 mod job;

@@ -1,4 +1,6 @@
 //! Recovers data after the loss of a majority.
+//!
+//! Zeros stand in for a damaged value, so a condition on it can have another result than it had in the cluster.
 
 use std::convert::identity;
 use std::path::Path;

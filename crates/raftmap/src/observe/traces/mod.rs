@@ -15,6 +15,9 @@
 //! | `apply` | each server | the server learns that the entry is committed | it is applied, after all previous ones |
 //!
 //! Requests never wait for the collector. Spans are queued; if the queue is full, they are dropped and counted.
+//!
+//! Digests and retries ignore the trace context. Snapshots produce no spans, nor do entries that are applied again
+//! after a restart. The OpenTelemetry libraries are not used, because they add a second gRPC implementation.
 
 mod exporter;
 mod otlp;

@@ -14,6 +14,9 @@
 //!
 //! Snapshots are only copied between members with an open long-lived stream. If the replica has refused a peer, for
 //! example because of a wiped disk, that therefore applies here too.
+//!
+//! Only the receiver knows that it needs a snapshot, and which chunks it has, so a transfer can outlast a leader.
+//! Without a leader, a server that has lost its state can fetch from any other: every applied entry is committed.
 
 mod fetch;
 mod install;

@@ -2,6 +2,12 @@
 //!
 //! Received messages are not trusted: malformed or impossible ones cause a [`WireError`], and the connection is closed
 //! with that reason. Entries and commands are slices of their frame, without a copy.
+//!
+//! Each connection sends a message or its old form, depending on the receiver's version. The replica and the simulator
+//! never see an old form.
+//!
+//! The generated types are hidden in `raftmap-proto`. Here, they would need another build script, and each change to
+//! this crate would compile them again.
 
 pub(super) mod fields;
 mod formation;

@@ -1,4 +1,6 @@
 //! Lists. A short one is one value of the map; a longer one has a row for each item, and is never converted back.
+//!
+//! Items have runs of positions. With consecutive positions, each `LREM` would move up to half of the items.
 
 mod holes;
 mod runs;

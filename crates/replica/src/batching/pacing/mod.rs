@@ -8,6 +8,8 @@
 //!
 //! A follower slows writes to a quarter of their previous rate at most. It is ignored while it applies nothing, or is
 //! ten seconds behind: slower writes would not help it then.
+//!
+//! Reads, and renewals of leases and locks, do not wait.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -1,5 +1,8 @@
 //! Two background threads: one writes sealed layers to tables, oldest first; the other merges tables, so that reads
 //! have to search fewer of them.
+//!
+//! Only one merge runs at a time. Several would do no less work, and each needs free space, which makes it harder to
+//! guarantee that a full disk can be emptied.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};

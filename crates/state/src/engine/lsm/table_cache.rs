@@ -3,6 +3,10 @@
 //! A table is loaded once its reads have taken about as long as loading it will. So the work is never much more than
 //! twice the necessary one, and a start loads nothing. A table stays loaded until a merge replaces it. Those that do not
 //! fit are read through the block cache.
+//!
+//! Searching a filter, an index and a block takes much of a read's time, even if all are cached. lsm-tree can keep
+//! whole filters and indexes in memory, but fixes that choice when it opens a tree, so their memory would have no
+//! bound.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};

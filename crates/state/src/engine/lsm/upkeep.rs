@@ -10,6 +10,8 @@
 //! level above   ──  ──  ──  ──  ──  ──  ──  ──  ──      [Merge::Part] merges small tables into the large table below them
 //! last level    ─────────  ─────────  ────────────
 //! ```
+//!
+//! Partial merges must be predicted and steered, because lsm-tree cannot compact a given range of keys.
 
 use std::ops::RangeInclusive;
 

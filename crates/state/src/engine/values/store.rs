@@ -1,4 +1,7 @@
 //! The value files of an engine, and the row that ties them to its tables.
+//!
+//! A put copies its value several times. One shared buffer would save little: in a profile with values of 16 KiB, all
+//! copies on the threads that apply and flush took 12 % of the servers' time.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

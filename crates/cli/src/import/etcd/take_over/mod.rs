@@ -6,6 +6,9 @@
 //!
 //! The copy writes only what differs. So the same steps continue an interrupted take-over, or one whose watch has lost
 //! changes.
+//!
+//! The alarm `NOSPACE` would not do for step 3, since it allows deletions. With a proxy that writes to both stores,
+//! they could disagree.
 
 mod alarm;
 mod changes;

@@ -1,4 +1,6 @@
 //! The options of `raftmap serve` under `raftmap etcd`. Each one takes effect, or is refused with what to use instead.
+//!
+//! Where etcd has a flag for a setting, raftmap's own is refused, so that the two cannot disagree.
 
 use std::collections::BTreeMap;
 

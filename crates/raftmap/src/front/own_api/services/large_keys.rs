@@ -1,4 +1,6 @@
 //! Implements the service `LargeKeys`, for keys that Redis clients can store, but that exceed the limits of `Map`.
+//!
+//! Imports send large values here, because their target may have no Redis port.
 
 use std::pin::pin;
 

@@ -2,6 +2,8 @@
 //!
 //! `h2` has its own limits, but an honest client reaches them: when the server pauses for a moment, or just by using one
 //! connection for weeks. So these guards replace them. They look only at the heads of frames.
+//!
+//! When you upgrade `h2`, check whether it has new limits, or buffers more kinds of frames.
 
 use std::io;
 

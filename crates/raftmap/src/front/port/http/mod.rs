@@ -9,6 +9,9 @@
 //! | `sending` | notices that a response waits for its client |
 //! | `takeover` | hands a connection over to another protocol |
 //! | `http_service` | offers all this to the protocols of other crates |
+//!
+//! `h2` takes a large part of a get's time. Unlike an HTTP/2 implementation of our own, it is hardened against hostile
+//! clients.
 
 pub(crate) mod body;
 mod connection;

@@ -1,4 +1,7 @@
 //! The pools of all ports of this process, which yield together when its memory is [short](Pressure).
+//!
+//! Pools that fit the limit together would be too small for the largest requests, and a follower must apply a write
+//! whatever its own clients hold.
 
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
