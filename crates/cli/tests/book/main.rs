@@ -25,6 +25,9 @@
 //!
 //! `console,like` ignores numbers, hashes, and which server leads. `console,norun` is not run; it is counted in [`NORUN_BLOCKS`].
 //!
+//! A block inside an HTML comment is hidden from the reader, and runs like any other. After a hidden `. "$BOOK_HOSTS"`, a prompt
+//! such as `host1$ ` runs its command on a machine that `hosts.sh` simulates.
+//!
 //! A line `> The examples use the cluster from the [...](PAGE#ANCHOR)` runs the commands of that section before those
 //! of the page. The tests that run commands are ignored: one takes long, and the other needs `curl` and `redis-cli`.
 //!

@@ -29,6 +29,8 @@ pub(crate) struct Block {
 pub(crate) struct Step {
     /// The line number on the page, starting at 1.
     pub(crate) line: usize,
+    /// The host in the prompt, or nothing after a plain `$`.
+    pub(crate) host: String,
     pub(crate) command: String,
     pub(crate) output: Vec<String>,
     pub(crate) code: i32,
@@ -143,7 +145,7 @@ impl Block {
     /// Whether the block has commands for the reader.
     pub(crate) fn has_commands(&self) -> bool {
         matches!(&*self.language, "sh" | "bash" | "shell" | "console")
-            || self.lines.iter().any(|line| line.starts_with("$ "))
+            || self.lines.iter().any(|line| prompt(line).is_some())
     }
 
     /// Returns the commands.
@@ -153,8 +155,14 @@ impl Block {
     pub(crate) fn steps(&self) -> Result<Vec<Step>, (usize, String)> {
         let mut steps: Vec<Step> = Vec::new();
         for (number, line) in (self.line + 1..).zip(&self.lines) {
-            if let Some(command) = line.strip_prefix("$ ") {
-                steps.push(Step { line: number, command: command.to_owned(), output: Vec::new(), code: 0 });
+            if let Some((host, command)) = prompt(line) {
+                steps.push(Step {
+                    line: number,
+                    host: host.to_owned(),
+                    command: command.to_owned(),
+                    output: Vec::new(),
+                    code: 0,
+                });
                 continue;
             }
             let Some(step) = steps.last_mut() else {
@@ -169,6 +177,11 @@ impl Block {
         }
         Ok(steps)
     }
+}
+
+/// Splits `HOST$ COMMAND`. The host can be empty.
+pub(crate) fn prompt(line: &str) -> Option<(&str, &str)> {
+    line.split_once("$ ").filter(|(host, _)| host.bytes().all(|byte| byte.is_ascii_alphanumeric()))
 }
 
 fn exit_code(line: &str) -> Option<i32> {

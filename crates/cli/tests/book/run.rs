@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use crate::examples::with_program;
 use crate::expect::Indexes;
-use crate::page::{Block, Page, everything, pages};
+use crate::page::{Block, Page, everything, pages, prompt};
 use crate::ports::Ports;
 use crate::session::{CommandResult, Session};
 use crate::{NORUN_BLOCKS, SKIPPED_PAGES};
@@ -46,7 +46,8 @@ fn every_command_of_a_page_with_other_tools_does_what_it_says() {
 fn uses_tools(page: &Page) -> bool {
     let mut lines = page.blocks.iter().filter(|block| block.is_run()).flat_map(|block| &block.lines);
     lines.any(|line| {
-        line.starts_with(['$', '>']) && TOOLS.iter().any(|tool| line.contains(&format!("{tool} ")))
+        (prompt(line).is_some() || line.starts_with('>'))
+            && TOOLS.iter().any(|tool| line.contains(&format!("{tool} ")))
     })
 }
 
@@ -112,7 +113,10 @@ impl<'a> Running<'a> {
             let command = command.replace("cargo test --workspace", "true");
             let command = self.indexes.to_real(&command).map_err(|reason| format!("{at}: {reason}"))?;
             let began = Instant::now();
-            let result = self.session.run(&self.ports.allocate(&command));
+            let result = self.session.run(&match &*step.host {
+                "" => self.ports.allocate(&command),
+                host => format!("on {host} '{}'", command.replace('\'', r"'\''")),
+            });
             let CommandResult { output, code } = result
                 .map_err(|reason| format!("{at}: $ {}\n{reason}\n{}", step.command, self.session.logs()))?;
             let output = self.ports.to_page(&output);

@@ -51,6 +51,7 @@ impl Session {
         let path = std::env::join_paths([built.to_owned()].into_iter().chain(std::env::split_paths(&path)));
         // Other tests run at the same time, so commands can be slow.
         bash.env("PATH", path.unwrap()).env("LC_ALL", "C.UTF-8").env("RAFTMAP_TIMEOUT_MS", "50000");
+        bash.env("BOOK_HOSTS", crate::root().join("crates/cli/tests/book/hosts.sh"));
         bash.stdin(Stdio::piped()).stdout(writer.try_clone().unwrap()).stderr(writer);
         // With its own process group, everything that the page has started can be stopped, and nothing else.
         let mut bash = bash.process_group(0).spawn().unwrap();
