@@ -8,10 +8,10 @@ use std::time::Instant as StdInstant;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    AddMemberRequest, BackupRequest, BackupResponse, ChangeEtcdRequest, ChangeEtcdResponse, CommitRequest,
-    ImportEtcdRequest, MapsRequest, MapsResponse, MembersRequest, MembersResponse, OpenSessionRequest,
-    OpenSessionResponse, RemoveMemberRequest, ScanRequest, ScanResponse, StatusRequest, StatusResponse,
-    SummaryRequest, SummaryResponse, WatchRequest, WatchResponse,
+    self, AddMemberRequest, BackupRequest, BackupResponse, ChangeEtcdRequest, ChangeEtcdResponse,
+    CommitRequest, ImportEtcdRequest, MapsRequest, MapsResponse, MembersRequest, MembersResponse,
+    OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest, ScanRequest, ScanResponse, StatusRequest,
+    StatusResponse, SummaryRequest, SummaryResponse, WatchRequest, WatchResponse,
 };
 use tokio::time::Instant;
 
@@ -91,10 +91,7 @@ impl Call for OpenSessionRequest {
     const FAILURE_IS_HARMLESS: bool = true;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<OpenSessionResponse, Failed> {
-        link.call(until, async |calls, options| {
-            Ok(calls.map.open_session_with_options(self.clone(), options).await?.into_owned())
-        })
-        .await
+        link.unary(v1::MAP_OPEN_SESSION_SPEC, self, until).await
     }
 
     fn in_process<'a>(
@@ -112,10 +109,7 @@ impl Call for MapsRequest {
     const FAILURE_IS_HARMLESS: bool = true;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<MapsResponse, Failed> {
-        link.call(until, async |calls, options| {
-            Ok(calls.map.maps_with_options(self.clone(), options).await?.into_owned())
-        })
-        .await
+        link.unary(v1::MAP_MAPS_SPEC, self, until).await
     }
 
     fn in_process<'a>(
@@ -133,10 +127,7 @@ impl Call for ImportEtcdRequest {
     const FAILURE_IS_HARMLESS: bool = false;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<(), Failed> {
-        link.call(until, async |calls, options| {
-            calls.map.import_etcd_with_options(self.clone(), options).await.map(drop)
-        })
-        .await
+        link.unary::<v1::ImportEtcdResponse>(v1::MAP_IMPORT_ETCD_SPEC, self, until).await.map(drop)
     }
 
     fn in_process<'a>(&self, service: &'a dyn LocalService, deadline: StdInstant) -> LocalAnswer<'a, ()> {
@@ -151,10 +142,7 @@ impl Call for CommitRequest {
     const FAILURE_IS_HARMLESS: bool = false;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<bool, Failed> {
-        link.call(until, async |calls, options| {
-            Ok(calls.large_keys.commit_with_options(self.clone(), options).await?.into_owned().succeeded)
-        })
-        .await
+        Ok(link.unary::<v1::CommitResponse>(v1::LARGE_KEYS_COMMIT_SPEC, self, until).await?.succeeded)
     }
 
     fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, bool> {
@@ -168,10 +156,7 @@ impl Call for ChangeEtcdRequest {
     const FAILURE_IS_HARMLESS: bool = false;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<ChangeEtcdResponse, Failed> {
-        link.call(until, async |calls, options| {
-            Ok(calls.contents.change_etcd_with_options(self.clone(), options).await?.into_owned())
-        })
-        .await
+        link.unary(v1::CONTENTS_CHANGE_ETCD_SPEC, self, until).await
     }
 
     fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, ChangeEtcdResponse> {
@@ -185,10 +170,7 @@ impl Call for SummaryRequest {
     const FAILURE_IS_HARMLESS: bool = true;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<SummaryResponse, Failed> {
-        link.call(until, async |calls, options| {
-            Ok(calls.contents.summary_with_options(self.clone(), options).await?.into_owned())
-        })
-        .await
+        link.unary(v1::CONTENTS_SUMMARY_SPEC, self, until).await
     }
 
     fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, SummaryResponse> {
@@ -223,10 +205,7 @@ impl Call for StatusRequest {
     const FAILURE_IS_HARMLESS: bool = true;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<StatusResponse, Failed> {
-        link.call(until, async |calls, options| {
-            Ok(calls.cluster.status_with_options(self.clone(), options).await?.into_owned())
-        })
-        .await
+        link.unary(v1::CLUSTER_STATUS_SPEC, self, until).await
     }
 
     fn in_process<'a>(
@@ -244,10 +223,7 @@ impl Call for AddMemberRequest {
     const FAILURE_IS_HARMLESS: bool = false;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<(), Failed> {
-        link.call(until, async |calls, options| {
-            calls.cluster.add_member_with_options(self.clone(), options).await.map(drop)
-        })
-        .await
+        link.unary::<v1::AddMemberResponse>(v1::CLUSTER_ADD_MEMBER_SPEC, self, until).await.map(drop)
     }
 
     fn in_process<'a>(&self, service: &'a dyn LocalService, deadline: StdInstant) -> LocalAnswer<'a, ()> {
@@ -261,10 +237,7 @@ impl Call for RemoveMemberRequest {
     const FAILURE_IS_HARMLESS: bool = false;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<(), Failed> {
-        link.call(until, async |calls, options| {
-            calls.cluster.remove_member_with_options(self.clone(), options).await.map(drop)
-        })
-        .await
+        link.unary::<v1::RemoveMemberResponse>(v1::CLUSTER_REMOVE_MEMBER_SPEC, self, until).await.map(drop)
     }
 
     fn in_process<'a>(&self, service: &'a dyn LocalService, deadline: StdInstant) -> LocalAnswer<'a, ()> {
@@ -276,9 +249,7 @@ impl StreamingCall for ScanRequest {
     type Message = ScanResponse;
 
     async fn over_network(&self, link: &Link) -> Result<MessageStream<ScanResponse>, Failed> {
-        let calls = link.channel().await?;
-        let opened = calls.map.scan(self.clone()).await;
-        link.messages(opened, calls)
+        link.messages(link.channel().await?, v1::MAP_SCAN_SPEC, self).await
     }
 
     fn in_process<'a>(
@@ -294,9 +265,7 @@ impl StreamingCall for WatchRequest {
     type Message = WatchResponse;
 
     async fn over_network(&self, link: &Link) -> Result<MessageStream<WatchResponse>, Failed> {
-        let calls = link.channel_for_long_call().await?;
-        let opened = calls.map.watch(self.clone()).await;
-        link.messages(opened, calls)
+        link.messages(link.channel_for_long_call().await?, v1::MAP_WATCH_SPEC, self).await
     }
 
     fn in_process<'a>(
@@ -312,9 +281,7 @@ impl StreamingCall for BackupRequest {
     type Message = BackupResponse;
 
     async fn over_network(&self, link: &Link) -> Result<MessageStream<BackupResponse>, Failed> {
-        let calls = link.channel().await?;
-        let opened = calls.cluster.backup(self.clone()).await;
-        link.messages(opened, calls)
+        link.messages(link.channel().await?, v1::CLUSTER_BACKUP_SPEC, self).await
     }
 
     fn in_process<'a>(

@@ -133,7 +133,9 @@ pub use lookup::{look_up, look_up_within};
 pub use maps::Cleared;
 pub use network::SCANS_MAX;
 #[doc(hidden)]
-pub use network::{CLUSTER_HEADER, ClusterMark, HttpConnection, ReportedIdentity, connect_to_any, set_login};
+pub use network::{
+    CLUSTER_HEADER, ClusterMark, Grpc, HttpConnection, ReportedIdentity, Socket, connect_to_any, set_login,
+};
 pub use raftmap_proto::v1::failure::Code;
 /// Messages of the protocol, for [`Client::members`] and [`Client::status`]. Use the types of [`cluster`] instead.
 pub use raftmap_proto::v1::{MemberAddresses, MemberStatus, MembersResponse, StatusResponse};

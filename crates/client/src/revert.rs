@@ -3,7 +3,7 @@
 use std::time::Instant as StdInstant;
 
 use bytes::Bytes;
-use raftmap_proto::v1::{EtcdChange, SwapEtcdRequest, TimeRequest};
+use raftmap_proto::v1::{self, EtcdChange, SwapEtcdRequest, TimeRequest};
 use tokio::time::Instant;
 
 use crate::calls::Call;
@@ -41,10 +41,7 @@ impl Call for TimeRequest {
     const FAILURE_IS_HARMLESS: bool = true;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<u64, Failed> {
-        link.call(until, async |calls, options| {
-            Ok(calls.revert.time_with_options(self.clone(), options).await?.into_owned().cluster_time_ms)
-        })
-        .await
+        Ok(link.unary::<v1::TimeResponse>(v1::REVERT_TIME_SPEC, self, until).await?.cluster_time_ms)
     }
 
     fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, u64> {
@@ -58,10 +55,7 @@ impl Call for SwapEtcdRequest {
     const FAILURE_IS_HARMLESS: bool = false;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<bool, Failed> {
-        link.call(until, async |calls, options| {
-            Ok(calls.revert.swap_etcd_with_options(self.clone(), options).await?.into_owned().succeeded)
-        })
-        .await
+        Ok(link.unary::<v1::SwapEtcdResponse>(v1::REVERT_SWAP_ETCD_SPEC, self, until).await?.succeeded)
     }
 
     fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, bool> {

@@ -5,9 +5,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
+use buffa::Message;
 use connectrpc::ConnectError;
 use connectrpc::client::CallOptions;
-use raftmap_proto::v1::{MembersRequest, MembersResponse};
+use raftmap_proto::v1::{CLUSTER_MEMBERS_SPEC, MembersRequest, MembersResponse};
 use tokio::sync::{Mutex, Notify, OwnedSemaphorePermit, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -16,6 +17,7 @@ use super::affinity::{Sighting, Verdict};
 use super::cluster_mark::{ClusterMark, ReportedIdentity};
 use super::dial::{Channel, DialError, dial};
 use super::endpoint::Endpoint;
+use super::grpc::Grpc;
 use super::home::Home;
 use super::runtime::TaskRuntime;
 use super::status::failed_call;
@@ -182,8 +184,11 @@ impl Connection {
         channel: &Channel,
         options: CallOptions,
     ) -> Result<Greeting, ConnectError> {
-        let response = channel.cluster.members_with_options(MembersRequest::default(), options).await?;
-        let (identity, members) = (ReportedIdentity::of(response.headers()), response.into_owned());
+        let request = MembersRequest::default().encode_to_bytes();
+        let (headers, response) =
+            channel.grpc.unary(CLUSTER_MEMBERS_SPEC.procedure, request, options).await?;
+        let (identity, members) =
+            (ReportedIdentity::of(&headers), Grpc::decode::<MembersResponse>(response)?);
         let addresses =
             members.members.iter().filter_map(|member| Endpoint::parse(&member.client_address).ok());
         let seen = Sighting {

@@ -1,4 +1,4 @@
-//! Opens connections: TCP, TLS 1.3, HTTP/2, and the generated clients on top.
+//! Opens connections: TCP, TLS 1.3, HTTP/2, and gRPC on top.
 
 use std::io;
 use std::sync::atomic::AtomicBool;
@@ -10,16 +10,16 @@ use connectrpc::client::{BoxFuture, ClientBody, ClientConfig, ClientTransport};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::header::{HeaderName, HeaderValue};
-use hyper::rt::{Read, Write};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use raftmap_proto::v1::{ClusterClient, ContentsClient, LargeKeysClient, MapClient, RevertClient};
+use raftmap_proto::v1::MapClient;
 use tokio::io::BufReader;
 use tokio::sync::{Semaphore, oneshot};
 use tokio_rustls::TlsConnector;
 
 use super::cluster_mark::CLUSTER_HEADER;
 use super::endpoint::Endpoint;
+use super::grpc::{Grpc, Socket};
 use super::login::with_login;
 use super::tcp::connect_to_any;
 use crate::error::with_causes;
@@ -80,7 +80,7 @@ impl Transport {
 /// handles at least 256 requests at a time on each, so this leaves room for other calls.
 const LONG_CALLS_MAX: usize = 128;
 
-/// One open connection, and the generated gRPC clients that make calls on it.
+/// One open connection, and the gRPC clients that make calls on it.
 pub(crate) struct Channel {
     /// Permits for long calls.
     pub(super) long_permits: Arc<Semaphore>,
@@ -88,11 +88,10 @@ pub(crate) struct Channel {
     pub(super) has_succeeded: AtomicBool,
     /// Whether the server has passed the check of its cluster. Until then, it is only asked for the members.
     pub(super) is_verified: AtomicBool,
-    pub(crate) map: MapClient<Transport>,
-    pub(crate) large_keys: LargeKeysClient<Transport>,
-    pub(crate) cluster: ClusterClient<Transport>,
-    pub(crate) contents: ContentsClient<Transport>,
-    pub(crate) revert: RevertClient<Transport>,
+    /// For the shared stream.
+    pub(super) map: MapClient<Transport>,
+    /// For all other calls.
+    pub(super) grpc: Grpc,
     pub(super) transport: Transport,
 }
 
@@ -125,26 +124,26 @@ pub(super) async fn dial(
         .with_protocol(Protocol::Grpc)
         .with_default_headers(headers)
         .with_default_max_message_size(MESSAGE_BYTES_MAX);
+    let sender = transport.clone();
     Ok(Channel {
         long_permits: Arc::new(Semaphore::new(LONG_CALLS_MAX)),
         has_succeeded: AtomicBool::new(false),
         is_verified: AtomicBool::new(false),
         map: MapClient::new(transport.clone(), config.clone()),
-        large_keys: LargeKeysClient::new(transport.clone(), config.clone()),
-        contents: ContentsClient::new(transport.clone(), config.clone()),
-        revert: RevertClient::new(transport.clone(), config.clone()),
-        cluster: ClusterClient::new(transport.clone(), config),
+        grpc: Grpc::new(move |request| sender.send(request), config),
         transport,
     })
 }
 
-/// Connects to `endpoint`.
-pub(super) async fn transport(
-    endpoint: &Endpoint,
-    secured: Option<&Secured>,
-) -> Result<Transport, DialError> {
+/// Connects to `endpoint`. Boxed, so that other crates do not compile TLS and HTTP/2 again.
+pub(super) fn transport<'a>(
+    endpoint: &'a Endpoint,
+    secured: Option<&'a Secured>,
+) -> BoxFuture<'a, Result<Transport, DialError>> {
     let connecting = connect(endpoint, secured.map(|secured| &secured.tls));
-    tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| DialError::TimedOut)?
+    Box::pin(async {
+        tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| DialError::TimedOut)?
+    })
 }
 
 async fn connect(
@@ -156,7 +155,7 @@ async fn connect(
     let tcp = connect_to_any(addresses).await.map_err(DialError::Tcp)?;
     tcp.set_nodelay(true).map_err(|error| DialError::Tcp(error.to_string()))?;
     let Some(tls) = tls else {
-        return handshake(TokioIo::new(tcp)).await;
+        return handshake(Box::new(tcp)).await;
     };
     let tcp = BufReader::with_capacity(SOCKET_READ_BYTES, tcp);
     let connector = TlsConnector::from(Arc::clone(tls));
@@ -164,10 +163,10 @@ async fn connect(
     if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
         return Err(DialError::Tls("the server does not speak HTTP/2".to_owned()));
     }
-    handshake(TokioIo::new(stream)).await
+    handshake(Box::new(stream)).await
 }
 
-async fn handshake<T: Read + Write + Unpin + Send + 'static>(io: T) -> Result<Transport, DialError> {
+async fn handshake(socket: Box<dyn Socket>) -> Result<Transport, DialError> {
     let (requests, connection) = http2::Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
         .adaptive_window(false)
@@ -176,7 +175,7 @@ async fn handshake<T: Read + Write + Unpin + Send + 'static>(io: T) -> Result<Tr
         .max_frame_size(FRAME_BYTES_MAX)
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
-        .handshake(io)
+        .handshake(TokioIo::new(socket))
         .await
         .map_err(|e| DialError::Http(with_causes(&e)))?;
     let (alive, released) = oneshot::channel();

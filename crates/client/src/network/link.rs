@@ -11,16 +11,18 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 use std::time::Duration;
 
-use buffa::{Message, MessageView};
-use connectrpc::client::{BidiRecvHalf, BidiSendHalf, BidiStream, CallOptions, ServerStream};
-use connectrpc::{ConnectError, HasMessageView, JsonDeserialize};
-use futures::{StreamExt, stream};
+use buffa::Message;
+use bytes::Bytes;
+use connectrpc::client::{BidiRecvHalf, BidiSendHalf, BidiStream, BoxFuture, CallOptions};
+use connectrpc::{ConnectError, Spec};
+use futures::StreamExt;
 use hyper::body::Incoming;
 use raftmap_proto::v1::failure::Code;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    MembersResponse, PipelineRequest, PipelineResponse, PipelineResponseView, TaggedResponse, TxnRequest,
+    self, MembersResponse, PipelineRequest, PipelineResponse, PipelineResponseView, TaggedResponse,
+    TxnRequest,
 };
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -29,6 +31,7 @@ use super::affinity::Verdict;
 use super::connection::{Connection, Greeting, LongCalls};
 use super::dial::Channel;
 use super::endpoint::Endpoint;
+use super::grpc::Grpc;
 use super::home::Home;
 use super::pending::PendingCalls;
 use super::runtime::TaskRuntime;
@@ -185,21 +188,15 @@ impl Link {
 
     /// Sends `request` as a separate call.
     async fn send_separately(&self, request: &Request, until: Instant) -> Result<Response, Failed> {
-        self.call(until, async |channel, options| {
-            let map = &channel.map;
-            Ok(match request.clone() {
-                Request::Get(get) => Response::Get(map.get_with_options(get, options).await?.into_owned()),
-                Request::Put(put) => Response::Put(map.put_with_options(put, options).await?.into_owned()),
-                Request::Delete(delete) => {
-                    Response::Delete(map.delete_with_options(delete, options).await?.into_owned())
-                }
-                Request::Txn(txn) => Response::Txn(map.txn_with_options(txn, options).await?.into_owned()),
-                Request::DropMap(drop_map) => {
-                    Response::DropMap(map.drop_map_with_options(drop_map, options).await?.into_owned())
-                }
-            })
+        Ok(match request {
+            Request::Get(get) => Response::Get(self.unary(v1::MAP_GET_SPEC, get, until).await?),
+            Request::Put(put) => Response::Put(self.unary(v1::MAP_PUT_SPEC, put, until).await?),
+            Request::Delete(delete) => {
+                Response::Delete(self.unary(v1::MAP_DELETE_SPEC, delete, until).await?)
+            }
+            Request::Txn(txn) => Response::Txn(self.unary(v1::MAP_TXN_SPEC, txn, until).await?),
+            Request::DropMap(map) => Response::DropMap(self.unary(v1::MAP_DROP_MAP_SPEC, map, until).await?),
         })
-        .await
     }
 
     /// Sends a transaction that waits at the server.
@@ -208,13 +205,37 @@ impl Link {
         let wait = Duration::from_millis(txn.wait_ms.into());
         let result =
             self.call_on(self.connection.channel_for_long_call(), until, wait, async |channel, options| {
-                Ok(channel.map.txn_with_options(txn.clone(), options).await?.into_owned())
+                let call = channel.grpc.unary(v1::MAP_TXN_SPEC.procedure, txn.encode_to_bytes(), options);
+                Grpc::decode(call.await?.1)
             });
         result.await.map(Response::Txn)
     }
 
+    /// Calls a method with one response, and waits for it until `until`.
+    pub(crate) async fn unary<M: Message>(
+        &self,
+        method: Spec,
+        request: &impl Message,
+        until: Instant,
+    ) -> Result<M, Failed> {
+        let response = self.unary_encoded(method.procedure, request.encode_to_bytes(), until).await?;
+        Grpc::decode(response).map_err(|error| failed_call(self.server(), &error))
+    }
+
+    /// Boxed, so that it is compiled once.
+    fn unary_encoded(
+        &self,
+        path: &'static str,
+        request: Bytes,
+        until: Instant,
+    ) -> BoxFuture<'_, Result<Bytes, Failed>> {
+        Box::pin(self.call(until, async move |channel, options| {
+            Ok(channel.grpc.unary(path, request, options).await?.1)
+        }))
+    }
+
     /// Makes a separate call, which ends at `until`.
-    pub(crate) async fn call<T>(
+    async fn call<T>(
         &self,
         until: Instant,
         call: impl AsyncFnOnce(&Channel, CallOptions) -> Result<T, ConnectError>,
@@ -268,27 +289,19 @@ impl Link {
         self.connection.channel_for_long_call().await
     }
 
-    /// The messages of a stream that was `opened` on `channel`. They keep it open.
-    pub(crate) fn messages<V, M>(
+    /// Calls a method that responds with a stream. Its messages keep `channel` open.
+    pub(crate) async fn messages<M: Message>(
         &self,
-        opened: Result<ServerStream<Incoming, V>, ConnectError>,
-        channel: impl Deref<Target = Channel> + Send + 'static,
-    ) -> Result<MessageStream<M>, Failed>
-    where
-        V: MessageView<'static, Owned = M> + Send + 'static,
-        M: HasMessageView<View<'static> = V> + Message + JsonDeserialize + Send + 'static,
-    {
-        let opened = opened.map_err(|e| self.failed(&channel, &e))?;
-        let messages = stream::unfold(
-            (opened, channel, self.server().to_owned()),
-            async |(mut opened, channel, server)| {
-                let message = match opened.message().await {
-                    Ok(message) => Ok(message?.to_owned_message()),
-                    Err(e) => Err(failed_call(&server, &e)),
-                };
-                Some((message, (opened, channel, server)))
-            },
-        );
+        channel: impl Deref<Target = Channel> + Send + Sync + 'static,
+        method: Spec,
+        request: &impl Message,
+    ) -> Result<MessageStream<M>, Failed> {
+        let opened = channel.grpc.server_stream(method.procedure, request.encode_to_bytes()).await;
+        let (opened, server) = (opened.map_err(|e| self.failed(&channel, &e))?, self.server().to_owned());
+        let messages = opened.map(move |message| {
+            let _open = &channel;
+            message.and_then(Grpc::decode).map_err(|e| failed_call(&server, &e))
+        });
         Ok(messages.boxed())
     }
 }

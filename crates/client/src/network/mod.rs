@@ -9,6 +9,7 @@
 //! | `size` | the size of a request, for the limits of messages and of writes in flight |
 //! | `connection` | the connection to one server, opened and reopened as needed |
 //! | `dial`, `tcp` | TCP, TLS 1.3, HTTP/2 |
+//! | `grpc`, `encoded` | separate calls, whose code all message types share |
 //! | `runtime` | where the client's tasks run |
 //! | `http` | HTTP requests that a program builds itself |
 //! | `login` | the token that the program `raftmap` has got for a password |
@@ -20,7 +21,9 @@ mod cluster;
 mod cluster_mark;
 mod connection;
 mod dial;
+mod encoded;
 mod endpoint;
+mod grpc;
 mod home;
 mod http;
 mod link;
@@ -35,6 +38,7 @@ pub use cluster::SCANS_MAX;
 pub(crate) use cluster::{Cluster, Config, READS_MAX, Refresher, Target};
 pub use cluster_mark::{CLUSTER_HEADER, ClusterMark, ReportedIdentity};
 pub(crate) use endpoint::Endpoint;
+pub use grpc::{Grpc, Socket};
 pub(crate) use home::Home;
 pub use http::HttpConnection;
 pub(crate) use link::Link;
