@@ -8,7 +8,8 @@ from collections import Counter
 from datetime import datetime, timedelta, timezone
 from functools import cache
 
-from celery import Celery, Signature, group
+from celery import Celery, Signature, Task, group
+from celery.exceptions import Reject
 
 from .python_day import LOST_SECONDS, PORTS, JobFails, produce, result_of, run
 
@@ -16,7 +17,18 @@ URL = ";".join(f"sentinel://127.0.0.1:{port}" for port in PORTS)
 QUEUES = ("celery", "later")
 TIMEOUTS = {"visibility_timeout": LOST_SECONDS, "unacked_mutex_expire": LOST_SECONDS, "unacked_restore_throttle": 1}
 
-app = Celery(broker=URL, backend=URL)
+
+class RequeuingTask(Task):
+    """Celery gives up a job if it cannot send its retry, which a failover can cause despite the retry policy."""
+
+    def retry(self, *args: object, **options: object) -> object:
+        try:
+            return super().retry(*args, **options)
+        except Reject as error:
+            raise Reject(error.reason, requeue=True) from error
+
+
+app = Celery(broker=URL, backend=URL, task_cls=RequeuingTask)
 app.conf.update(
     broker_transport_options={"master_name": "mymaster", **(TIMEOUTS if LOST_SECONDS else {})},
     result_backend_transport_options={"master_name": "mymaster"},
