@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::client::Client;
@@ -99,18 +100,20 @@ impl Builder {
 
     /// Like [`Self::connect`], and also tells whether access was refused.
     #[doc(hidden)]
-    pub async fn connect_or_explain(self) -> Result<Client, SetupFailure> {
-        let is_secured = matches!(self.security, Security::Tls(_));
-        let seeds = Endpoint::parse_all(&self.endpoints, is_secured)?;
-        let Self { discover, idle_timeout, .. } = self;
-        let config = Config { seeds, secured: self.security.secured()?, discover, idle_timeout };
-        let timeouts = Timeouts::new(self.timeout, self.attempt_timeout);
-        let cluster = Arc::new(Cluster::new(config));
-        reach(&cluster, timeouts.call).await.map_err(|(reason, refusal)| SetupFailure {
-            error: SetupError::Unreachable(validity::of_client(reason, &self.security)),
-            refusal,
-        })?;
-        Ok(Client::new(Servers::of_cluster(cluster), timeouts))
+    pub fn connect_or_explain(self) -> BoxFuture<'static, Result<Client, SetupFailure>> {
+        Box::pin(async move {
+            let is_secured = matches!(self.security, Security::Tls(_));
+            let seeds = Endpoint::parse_all(&self.endpoints, is_secured)?;
+            let Self { discover, idle_timeout, .. } = self;
+            let config = Config { seeds, secured: self.security.secured()?, discover, idle_timeout };
+            let timeouts = Timeouts::new(self.timeout, self.attempt_timeout);
+            let cluster = Arc::new(Cluster::new(config));
+            reach(&cluster, timeouts.call).await.map_err(|(reason, refusal)| SetupFailure {
+                error: SetupError::Unreachable(validity::of_client(reason, &self.security)),
+                refusal,
+            })?;
+            Ok(Client::new(Servers::of_cluster(cluster), timeouts))
+        })
     }
 }
 

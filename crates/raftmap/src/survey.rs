@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::future::{BoxFuture, join_all};
 use raftmap_client::{
     AccessRefusal, Client, ClusterMark, MemberStatus, ReportedIdentity, Security, SetupError, SetupFailure,
     StatusResponse,
@@ -297,27 +297,29 @@ impl Watch {
 const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[expect(deprecated, reason = "the public types here contain the messages of the protocol")]
-async fn poll(
-    client: &mut Option<Client>,
-    endpoint: &str,
-    security: &Security,
+fn poll<'a>(
+    client: &'a mut Option<Client>,
+    endpoint: &'a str,
+    security: &'a Security,
     timeout: Duration,
-) -> Result<Answer, Silence> {
-    let silence = |error: raftmap_client::Error| Silence {
-        reason: error.cause().to_string(),
-        refusal: AccessRefusal::of(error.cause()),
-    };
-    let client = match client {
-        // After an upgrade, the identity must be known of all servers at once.
-        Some(client) if client.cluster_mark().identity == ReportedIdentity::Absent => {
-            client.cluster_identity().await.map_err(silence)?;
-            client
-        }
-        Some(client) => client,
-        None => client.insert(connect(endpoint, security, timeout).await?),
-    };
-    let status = client.status().await.map_err(silence)?;
-    Ok(Answer { status, mark: client.cluster_mark(), client: client.pinned() })
+) -> BoxFuture<'a, Result<Answer, Silence>> {
+    Box::pin(async move {
+        let silence = |error: raftmap_client::Error| Silence {
+            reason: error.cause().to_string(),
+            refusal: AccessRefusal::of(error.cause()),
+        };
+        let client = match client {
+            // After an upgrade, the identity must be known of all servers at once.
+            Some(client) if client.cluster_mark().identity == ReportedIdentity::Absent => {
+                client.cluster_identity().await.map_err(silence)?;
+                client
+            }
+            Some(client) => client,
+            None => client.insert(connect(endpoint, security, timeout).await?),
+        };
+        let status = client.status().await.map_err(silence)?;
+        Ok(Answer { status, mark: client.cluster_mark(), client: client.pinned() })
+    })
 }
 
 fn locked(responses: &Mutex<Responses>) -> MutexGuard<'_, Responses> {

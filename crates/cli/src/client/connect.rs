@@ -13,6 +13,8 @@ use std::time::Duration;
 use clap::builder::{BoolishValueParser, Resettable};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command};
+use futures::FutureExt;
+use futures::future::LocalBoxFuture;
 use raftmap::survey;
 use raftmap::users::{Token, TokenError};
 use raftmap_client::{Client, DEFAULT_ATTEMPT_TIMEOUT, Identity, Security, Tls, certificate_names};
@@ -313,9 +315,7 @@ pub(crate) fn without_overridden_variables(command: Command, arguments: &[OsStri
 
 /// Runs a command's asynchronous part on this thread.
 pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let runtime = Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start: {error}")))?;
-    runtime.block_on(future)
+    block_on_threads(0, future)
 }
 
 /// Runs a command's asynchronous part on all cores.
@@ -338,28 +338,39 @@ pub(crate) fn available_cores() -> NonZeroUsize {
     thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)
 }
 
-/// Runs `future` on this thread, and the tasks that it spawns on `threads` worker threads.
+/// Runs `future` on this thread, and the tasks that it spawns on `threads` worker threads, or on this one if that is 0.
 fn block_on_threads<T>(
     threads: usize,
     future: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    let failed = |error| Failure::Failed(format!("cannot start: {error}"));
+    let mut result = None;
+    run(threads, Box::pin(future.map(|ended| result = Some(ended))))
+        .map_err(|error| Failure::Failed(format!("cannot start: {error}")))?;
+    result.expect("the future has ended")
+}
+
+/// Not generic, so that all commands share one copy of the runtimes.
+fn run(threads: usize, future: LocalBoxFuture<'_, ()>) -> io::Result<()> {
     if threads > 1 {
-        let runtime = Builder::new_multi_thread().worker_threads(threads).enable_all().build();
-        let runtime = runtime.map_err(failed)?;
-        let result = runtime.block_on(future);
+        let runtime = Builder::new_multi_thread().worker_threads(threads).enable_all().build()?;
+        runtime.block_on(future);
         // Remaining tasks are not waited for: a hanging disk must not keep a server from exiting.
         runtime.shutdown_background();
-        return result;
+        return Ok(());
     }
     // A single-threaded runtime has less overhead per task.
-    let runtime = Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let runtime = Builder::new_current_thread().enable_all().build()?;
+    if threads == 0 {
+        runtime.block_on(future);
+        return Ok(());
+    }
     let handle = runtime.handle().clone();
     let (_alive, closed) = oneshot::channel::<Infallible>();
     let run = move || {
         let _closed = runtime.block_on(closed);
         runtime.shutdown_background();
     };
-    thread::Builder::new().name("raftmap-tasks".to_owned()).spawn(run).map_err(failed)?;
-    handle.block_on(future)
+    thread::Builder::new().name("raftmap-tasks".to_owned()).spawn(run)?;
+    handle.block_on(future);
+    Ok(())
 }

@@ -3,7 +3,6 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
@@ -135,9 +134,8 @@ impl Dev {
         let etcd =
             EtcdPort::open(etcd_listener, Security::Plaintext, Admission::Everyone, config.clone(), &node);
         let etcd = etcd.map_err(failed)?;
-        let served = Arc::new(node.clone());
         let client_port =
-            ClientPort::open(listener, Security::Plaintext, Admission::Everyone, config, served);
+            ClientPort::open_api(listener, Security::Plaintext, Admission::Everyone, config, node.own_api());
         let client_port = client_port.map_err(failed)?;
         let endpoints = vec![client_port.address().to_string()];
         let console = ConsoleProxy::open(0, endpoints, raftmap_client::Security::Insecure).await?;

@@ -172,7 +172,7 @@ impl Prepared {
         });
         let monitoring = monitoring.collect::<Result<_, _>>().map_err(unusable)?;
         let entrances = clients.into_iter().map(|bound| bound.entrance(client_tls.as_ref())).collect();
-        let served = (Arc::new(node), Arc::new(Service::start(Arc::clone(&shared))));
+        let served = (node.own_api(), Arc::new(Service::start(Arc::clone(&shared))));
         let clients =
             SharedPort::open(entrances, users, config, served, shared.stop.clone()).map_err(unusable)?;
         Ok(Ports { shared, clients, monitoring, _directory: directory })

@@ -31,6 +31,8 @@ use crate::api::ReadAndWrite;
 
 pub use self::earlier_names::*;
 #[doc(hidden)]
+pub use self::own_api::OwnApi;
+#[doc(hidden)]
 pub use self::own_api::calls::convert::fuzz_request;
 #[doc(hidden)]
 pub use self::own_api::console::is_from_browser;
@@ -77,10 +79,22 @@ impl ClientPort {
         config: ClientPortConfig,
         node: Arc<N>,
     ) -> io::Result<Self> {
+        Self::open_api(listener, security, admission, config, OwnApi::of(node))
+    }
+
+    /// Like [`Self::open`], without compiling the API again in the caller's crate.
+    #[doc(hidden)]
+    pub fn open_api(
+        listener: TcpListener,
+        security: Security,
+        admission: Admission,
+        config: ClientPortConfig,
+        api: OwnApi,
+    ) -> io::Result<Self> {
         let stop = CancellationToken::new();
         let config = Arc::new(config);
         let meters = Arc::new(Meters::new(config.audit.clone()));
-        let gate = own_api::gate(node, &config, &meters, &stop);
+        let gate = (api.start)(&config, &meters, &stop);
         let acceptor = Acceptor::new(Arc::new(admission), &config, meters);
         HttpServer::new(acceptor, config, stop, gate).open(Entrance::tcp(listener, security)).map(Self)
     }

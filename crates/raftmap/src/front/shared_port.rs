@@ -4,26 +4,25 @@
 use std::io;
 use std::sync::Arc;
 
-use futures::FutureExt;
 use futures::future::join_all;
 use http::{HeaderMap, Request, Response};
-use http_body_util::Either;
 use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
 
-use super::own_api;
+use super::own_api::OwnApi;
 use super::own_api::console::is_from_browser;
 use super::own_api::gate::plain_http;
 use super::port::callers::access::Caller;
 use super::port::callers::directory::Directory;
 use super::port::config::ClientPortConfig;
 use super::port::connections::accept::Acceptor;
-use super::port::http::http_server::{Entrance, Handler, HttpServer};
+use super::port::http::handler::{AnyBody, Handler, Responding};
+use super::port::http::http_server::{Entrance, HttpServer};
 use super::port::http::http_service::{HttpService, ServiceHandler};
 use super::port::http::takeover::Duplex;
 use super::port::memory::stall::Stall;
 use super::port::meters::Meters;
-use crate::api::{Failure, ReadAndWrite};
+use crate::api::Failure;
 use crate::listen::OpenPort;
 
 /// How the paths of raftmap's calls start.
@@ -33,22 +32,22 @@ const OWN_PREFIXES: [&str; 2] = ["/raftmap.v1.", plain_http::PREFIX];
 pub struct SharedPort(Vec<OpenPort>);
 
 impl SharedPort {
-    /// Serves `service` and the API of `node` until `stop` is cancelled. Needs a tokio runtime.
+    /// Serves `service` and `api` until `stop` is cancelled. Needs a tokio runtime.
     ///
     /// # Errors
     /// Fails if a listener cannot be used.
-    pub fn open<N: ReadAndWrite, S: HttpService>(
+    pub fn open<S: HttpService>(
         entrances: Vec<Entrance>,
         directory: Arc<dyn Directory>,
         config: ClientPortConfig,
-        (node, service): (Arc<N>, Arc<S>),
+        (api, service): (OwnApi, Arc<S>),
         stop: CancellationToken,
     ) -> io::Result<Self> {
         let (meters, config) = (Arc::new(Meters::new(config.audit.clone())), Arc::new(config));
-        let other = Arc::new(ServiceHandler::new(service, &config, &meters, node.limits()));
-        let own = Arc::new(own_api::gate(node, &config, &meters, &stop));
+        let other = Arc::new(ServiceHandler::new(service, &config, &meters, &api.limits));
+        let own = (api.start)(&config, &meters, &stop);
         let acceptor = Acceptor::new(directory, &config, meters);
-        let server = HttpServer::new(acceptor, config, stop, ByPath { own, other });
+        let server = HttpServer::new(acceptor, config, stop, Arc::new(ByPath { own, other }));
         entrances.into_iter().map(|entrance| server.open(entrance)).collect::<Result<_, _>>().map(Self)
     }
 
@@ -58,37 +57,24 @@ impl SharedPort {
     }
 }
 
-struct ByPath<A, B> {
-    own: Arc<A>,
-    other: Arc<B>,
+struct ByPath {
+    own: Arc<dyn Handler>,
+    other: Arc<dyn Handler>,
 }
 
-impl<A: Handler, B: Handler> Handler for ByPath<A, B> {
-    type Body = Either<A::Body, B::Body>;
-    type Rejection = B::Rejection;
-
-    fn handle(
-        self: Arc<Self>,
-        caller: Caller,
-        request: Request<Incoming>,
-        stall: Arc<Stall>,
-    ) -> impl Future<Output = Response<Self::Body>> + Send + 'static {
+impl Handler for ByPath {
+    fn handle(self: Arc<Self>, caller: Caller, request: Request<Incoming>, stall: Arc<Stall>) -> Responding {
         // The other service refuses browsers.
         let is_own = OWN_PREFIXES.iter().any(|prefix| request.uri().path().starts_with(prefix));
-        if is_own && !is_from_browser(request.headers()) {
-            let response = Box::pin(Arc::clone(&self.own).handle(caller, request, stall));
-            response.map(|response| response.map(Either::Left)).left_future()
-        } else {
-            let response = Arc::clone(&self.other).handle(caller, request, stall);
-            response.map(|response| response.map(Either::Right)).right_future()
-        }
+        let handler = if is_own && !is_from_browser(request.headers()) { &self.own } else { &self.other };
+        Arc::clone(handler).handle(caller, request, stall)
     }
 
     fn is_probe(&self, path: &str) -> bool {
         self.own.is_probe(path) || self.other.is_probe(path)
     }
 
-    fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<Self::Rejection> {
+    fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<AnyBody> {
         self.other.reject(request, failure)
     }
 

@@ -6,9 +6,16 @@ use std::sync::{Arc, Weak};
 use raftmap_client::Client;
 
 use super::{Node, Shared};
+use crate::front::OwnApi;
 use crate::front::own_api::local::{EmbeddedNode, LocalPort};
 
 impl Node {
+    /// The node's API, for a port.
+    #[doc(hidden)]
+    pub fn own_api(&self) -> OwnApi {
+        OwnApi::of(Arc::new(self.clone()))
+    }
+
     /// Returns a client of the cluster that calls this node directly, without a socket, TLS or certificates. It has the
     /// same API as a client on another machine, and all rights. The node forwards requests to the leader where
     /// necessary.

@@ -3,6 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use raftmap_raft::{LogIndex, NodeId, RoleName};
 use raftmap_replica::ReplicaStatus;
 use tokio::sync::{mpsc, watch};
@@ -54,8 +55,8 @@ impl Node {
     /// # Errors
     /// Fails with the reason why there is none.
     #[doc(hidden)]
-    pub async fn open_link(&self, to: NodeId) -> Result<Link, String> {
-        self.shared.peers.open_link(to).await
+    pub fn open_link(&self, to: NodeId) -> BoxFuture<'_, Result<Link, String>> {
+        Box::pin(self.shared.peers.open_link(to))
     }
 
     /// The links that other servers open from now on.

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, mpsc};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
+use futures::future::BoxFuture;
 use raftmap_log::{Identity, Log, RealDisk};
 use raftmap_raft::{Membership, NodeId, StateId};
 use raftmap_replica::{StateWorker, member_of};
@@ -45,6 +46,18 @@ impl Node {
     /// # Errors
     /// Fails if the node cannot start. The data is unchanged then.
     pub async fn start_with(config: NodeConfig, options: NodeOptions) -> Result<Self, StartFailure> {
+        Self::start_boxed(config, options).await
+    }
+
+    /// A future is compiled in each crate that awaits it, with all tasks that it starts. The box keeps them in this one.
+    fn start_boxed(
+        config: NodeConfig,
+        options: NodeOptions,
+    ) -> BoxFuture<'static, Result<Self, StartFailure>> {
+        Box::pin(Self::start_parts(config, options))
+    }
+
+    async fn start_parts(config: NodeConfig, options: NodeOptions) -> Result<Self, StartFailure> {
         let warnings = config.check().map_err(|error| StartFailure::Setting(error.to_string()))?;
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         crate::memory::log_limit();

@@ -40,9 +40,14 @@ pub(super) async fn answer(connection: Connection, (_, mut respond): Call, answe
 ///
 /// # Errors
 /// Fails with the reason why there is no answer.
-pub async fn ask_for_cluster(security: &Security, address: &str, own: &str) -> Result<Vec<u8>, String> {
+pub fn ask_for_cluster<'a>(
+    security: &'a Security,
+    address: &'a str,
+    own: &'a str,
+) -> BoxFuture<'a, Result<Vec<u8>, String>> {
     let limits = PeerLimits::default();
-    let ask = async {
+    let patience = limits.handshake_timeout;
+    let ask = async move {
         let socket = reach::connect(address, 0).await?;
         let Protocol::Http2(io) = security.connect(socket, host_of(address), Rpc::Snapshot).await?.protocol
         else {
@@ -67,5 +72,7 @@ pub async fn ask_for_cluster(security: &Security, address: &str, own: &str) -> R
             _ => Err("it is not raftmap in place of etcd".to_owned()),
         }
     };
-    timeout(limits.handshake_timeout, ask).await.unwrap_or_else(|_| Err("it does not respond".to_owned()))
+    Box::pin(
+        async move { timeout(patience, ask).await.unwrap_or_else(|_| Err("it does not respond".to_owned())) },
+    )
 }

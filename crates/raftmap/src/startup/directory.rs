@@ -13,6 +13,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use raftmap_client::cluster::{Member, MemberAddresses, Members};
 use raftmap_client::{Client, Security};
 use raftmap_log::{
@@ -124,52 +125,54 @@ impl Startup {
     }
 
     /// Creates the data directory. Waits as long as that needs an operator.
-    pub async fn create(&self, data: &Path) -> Result<(), OpenFailure> {
-        self.check_is_empty(data)?;
-        let (id, list) = (self.choose_id()?, self.members.clone());
-        let (certified, credentials) = self.certificates.of_server(id)?;
-        let insecure = || INSECURE_CLUSTER.parse().expect("the name is valid");
-        let cluster = self.cluster.clone().or(certified.clone()).unwrap_or_else(insecure);
-        if let Some(certified) = certified.filter(|certified| *certified != cluster) {
-            return Err(OpenFailure::Setting(format!(
-                "--cluster is {cluster}, but the certificate is for {certified}"
-            )));
-        }
-        let (mut has_seen_cluster, mut logged) = (false, (String::new(), Instant::now()));
-        loop {
-            let running = self.ask_others(id, cluster_id(&cluster), &credentials).await;
-            has_seen_cluster |= running.is_ok();
-            let advice = match running {
-                Err(_) if !has_seen_cluster && self.listed(id).is_some() => {
-                    if self.certificates.lacks_certificate_of(id) {
-                        return Err(OpenFailure::Unusable(format!(
-                            "there is no certificate of server {id}: check {} and {}",
-                            self.name("id"),
-                            self.name("certs")
-                        )));
-                    }
-                    let _unfinished = Unfinished::clear(data)?;
-                    data_dir::init(data, &cluster, id, list)?;
-                    tracing::info!(server = id.0, %cluster, "created the data directory of an initial member");
-                    return Ok(());
-                }
-                Err(reason) => format!("waiting for the other members: {reason}"),
-                Ok(known) => match self.place_in(&known, id) {
-                    Ok(own) => {
+    pub fn create<'a>(&'a self, data: &'a Path) -> BoxFuture<'a, Result<(), OpenFailure>> {
+        Box::pin(async move {
+            self.check_is_empty(data)?;
+            let (id, list) = (self.choose_id()?, self.members.clone());
+            let (certified, credentials) = self.certificates.of_server(id)?;
+            let insecure = || INSECURE_CLUSTER.parse().expect("the name is valid");
+            let cluster = self.cluster.clone().or(certified.clone()).unwrap_or_else(insecure);
+            if let Some(certified) = certified.filter(|certified| *certified != cluster) {
+                return Err(OpenFailure::Setting(format!(
+                    "--cluster is {cluster}, but the certificate is for {certified}"
+                )));
+            }
+            let (mut has_seen_cluster, mut logged) = (false, (String::new(), Instant::now()));
+            loop {
+                let running = self.ask_others(id, cluster_id(&cluster), &credentials).await;
+                has_seen_cluster |= running.is_ok();
+                let advice = match running {
+                    Err(_) if !has_seen_cluster && self.listed(id).is_some() => {
+                        if self.certificates.lacks_certificate_of(id) {
+                            return Err(OpenFailure::Unusable(format!(
+                                "there is no certificate of server {id}: check {} and {}",
+                                self.name("id"),
+                                self.name("certs")
+                            )));
+                        }
                         let _unfinished = Unfinished::clear(data)?;
-                        let server = init_joining(data, &cluster, own, &known)?.node().0;
-                        tracing::info!(server, %cluster, "created the data directory of a new member");
+                        data_dir::init(data, &cluster, id, list)?;
+                        tracing::info!(server = id.0, %cluster, "created the data directory of an initial member");
                         return Ok(());
                     }
-                    Err(advice) => advice,
-                },
-            };
-            if advice != logged.0 || logged.1.elapsed() >= LOG_EVERY {
-                tracing::warn!("{} has no data: {advice}", data.display());
-                logged = (advice, Instant::now());
+                    Err(reason) => format!("waiting for the other members: {reason}"),
+                    Ok(known) => match self.place_in(&known, id) {
+                        Ok(own) => {
+                            let _unfinished = Unfinished::clear(data)?;
+                            let server = init_joining(data, &cluster, own, &known)?.node().0;
+                            tracing::info!(server, %cluster, "created the data directory of a new member");
+                            return Ok(());
+                        }
+                        Err(advice) => advice,
+                    },
+                };
+                if advice != logged.0 || logged.1.elapsed() >= LOG_EVERY {
+                    tracing::warn!("{} has no data: {advice}", data.display());
+                    logged = (advice, Instant::now());
+                }
+                tokio::time::sleep(ASK_EVERY).await;
             }
-            tokio::time::sleep(ASK_EVERY).await;
-        }
+        })
     }
 
     /// The addresses on which the peer port and the client port listen, unless they are `configured`.
@@ -244,30 +247,34 @@ impl Startup {
 
     /// Returns if this server has made itself an initial member while the others were down, and they turn out to be a
     /// cluster with other initial members. They would refuse it forever.
-    pub async fn is_late(&self, node: &Node) -> String {
-        let identity = node.identity();
-        let founders =
-            identity.founding_members().iter().map(|it| (it.node.0, &it.peer_address, &it.client_address));
-        let founders: BTreeSet<_> = founders.collect();
-        let may_be_late = self.members.len() > 1 && identity.restored_from().is_none();
-        let credentials = self.certificates.of_server(identity.node()).ok().filter(|_| may_be_late);
-        while let Some((_, credentials)) = &credentials {
-            tokio::time::sleep(ASK_EVERY).await;
-            if !node.replica_status().await.is_ok_and(|status| status.raft.term.0 == 0) {
-                break;
+    pub fn is_late<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, String> {
+        Box::pin(async move {
+            let identity = node.identity();
+            let founders = identity
+                .founding_members()
+                .iter()
+                .map(|it| (it.node.0, &it.peer_address, &it.client_address));
+            let founders: BTreeSet<_> = founders.collect();
+            let may_be_late = self.members.len() > 1 && identity.restored_from().is_none();
+            let credentials = self.certificates.of_server(identity.node()).ok().filter(|_| may_be_late);
+            while let Some((_, credentials)) = &credentials {
+                tokio::time::sleep(ASK_EVERY).await;
+                if !node.replica_status().await.is_ok_and(|status| status.raft.term.0 == 0) {
+                    break;
+                }
+                if let Ok(known) = self.ask_others(identity.node(), identity.cluster(), credentials).await
+                    && founders
+                        != known
+                            .initial_members
+                            .iter()
+                            .map(|it| (it.id, &it.peer_address, &it.client_address))
+                            .collect()
+                {
+                    return "it has no data, and the others are a running cluster. Start it again, and it logs the next step".to_owned();
+                }
             }
-            if let Ok(known) = self.ask_others(identity.node(), identity.cluster(), credentials).await
-                && founders
-                    != known
-                        .initial_members
-                        .iter()
-                        .map(|it| (it.id, &it.peer_address, &it.client_address))
-                        .collect()
-            {
-                return "it has no data, and the others are a running cluster. Start it again, and it logs the next step".to_owned();
-            }
-        }
-        std::future::pending().await
+            std::future::pending().await
+        })
     }
 
     fn choose_id(&self) -> Result<NodeId, OpenFailure> {

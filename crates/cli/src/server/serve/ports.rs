@@ -193,7 +193,7 @@ impl Serve {
             EtcdPort::open(listener, security, admission, protocol_config, node)
         });
         let (sentinel, etcd) = (sentinel.transpose()?, etcd.transpose()?);
-        let client = ClientPort::open(client, security, admission, config, Arc::new(node.clone()))?;
+        let client = ClientPort::open_api(client, security, admission, config, node.own_api())?;
         let observation = match metrics {
             Some(listener) => Some(Observation::open_with(listener, recorder, probes(node))?),
             None => {

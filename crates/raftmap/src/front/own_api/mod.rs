@@ -21,6 +21,7 @@ use std::sync::Arc;
 
 use connectrpc::Chain;
 use raftmap_proto::v1;
+use raftmap_state::validate::RequestLimits;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
@@ -34,19 +35,35 @@ use self::services::standard;
 use self::streams::scan;
 use super::port::config::ClientPortConfig;
 use super::port::http::encoded::EncodedSizes;
-use super::port::http::http_server::Handler;
+use super::port::http::handler::Handler;
 use super::port::memory::budget::Budget;
 use super::port::memory::pools;
 use super::port::meters::Meters;
 use crate::api::ReadAndWrite;
 
+/// The API of one node, before a port serves it. It hides the node's type, so the calls are compiled only in the crate
+/// that creates it, not in each that opens a port.
+pub struct OwnApi {
+    pub(super) limits: RequestLimits,
+    pub(super) start: Box<Start>,
+}
+
+type Start = dyn FnOnce(&Arc<ClientPortConfig>, &Arc<Meters>, &CancellationToken) -> Arc<dyn Handler> + Send;
+
+impl OwnApi {
+    pub(crate) fn of<N: ReadAndWrite>(node: Arc<N>) -> Self {
+        let limits = *node.limits();
+        Self { limits, start: Box::new(|config, meters, stop| gate(node, config, meters, stop)) }
+    }
+}
+
 /// The handler of all requests for `node`.
-pub(super) fn gate<N: ReadAndWrite>(
+fn gate<N: ReadAndWrite>(
     node: Arc<N>,
     config: &Arc<ClientPortConfig>,
     meters: &Arc<Meters>,
     stop: &CancellationToken,
-) -> impl Handler + use<N> {
+) -> Arc<dyn Handler> {
     let sizes = EncodedSizes::new(node.limits());
     let standard = standard::services(node.as_ref(), config, stop);
     let cluster_check = ClusterCheck::new(Arc::clone(&node));
@@ -68,5 +85,6 @@ pub(super) fn gate<N: ReadAndWrite>(
     let contents = Chain(v1::ContentsServer::new(calls.clone()), v1::RevertServer::new(calls.clone()));
     let rare = Chain(large_keys, Chain(contents, standard));
     let served = Chain(v1::MapServer::new(calls.clone()), Chain(cluster, Chain(console, rare)));
-    Gate::new(served, calls.0, cluster_check, sizes, pools::MEMORY.add(Budget::new(config.held_bytes_max)))
+    let budget = pools::MEMORY.add(Budget::new(config.held_bytes_max));
+    Arc::new(Gate::new(served, calls.0, cluster_check, sizes, budget))
 }

@@ -41,7 +41,7 @@ use crate::api::{Call, Code, Failure, FailureOutcome, ReadAndWrite, by_deadline}
 use crate::front::port::callers::access::Caller;
 use crate::front::port::client_text::excerpt;
 use crate::front::port::http::encoded::{EncodedSizes, SizeLimit};
-use crate::front::port::http::http_server::Handler;
+use crate::front::port::http::handler::{AnyBody, Handler, Responding, any_body, responding};
 use crate::front::port::http::{body, timeouts};
 use crate::front::port::memory::budget::{Budget, Reservation};
 use crate::front::port::memory::stall::Stall;
@@ -269,17 +269,9 @@ impl<D: Dispatcher, N: ReadAndWrite> Gate<D, N> {
 }
 
 impl<D: Dispatcher, N: ReadAndWrite> Handler for Gate<D, N> {
-    type Body = ResponseBody;
-    type Rejection = ConnectRpcBody;
-
-    fn handle(
-        self: Arc<Self>,
-        caller: Caller,
-        request: Request<Incoming>,
-        stall: Arc<Stall>,
-    ) -> impl Future<Output = Response<ResponseBody>> + Send + 'static {
+    fn handle(self: Arc<Self>, caller: Caller, request: Request<Incoming>, stall: Arc<Stall>) -> Responding {
         let (parts, body) = request.into_parts();
-        self.respond(caller, parts, body, stall)
+        responding(self.respond(caller, parts, body, stall))
     }
 
     fn is_probe(&self, path: &str) -> bool {
@@ -289,8 +281,8 @@ impl<D: Dispatcher, N: ReadAndWrite> Handler for Gate<D, N> {
         )
     }
 
-    fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<ConnectRpcBody> {
-        status_in_trailers(status::error(failure).into_http_response(request))
+    fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<AnyBody> {
+        status_in_trailers(status::error(failure).into_http_response(request)).map(any_body)
     }
 }
 

@@ -9,9 +9,8 @@ use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::{HeaderMap, Request, Response, StatusCode};
-use hyper::body::{Body, Incoming};
+use http::{HeaderMap, Request, StatusCode};
+use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
@@ -21,7 +20,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::cork::Corked;
-use super::sending::{AnyError, Requests, RunningRequest};
+use super::handler::{AnyError, Responding};
+use super::sending::{Requests, RunningRequest};
 use super::takeover::{Duplex, Takeover};
 use crate::front::port::config::ClientPortConfig;
 use crate::front::port::memory::stall::Stall;
@@ -81,19 +81,13 @@ pub(super) struct PortSettings {
 ///
 /// # Errors
 /// Fails if the connection broke, or if its requests did not finish in time.
-pub(super) async fn serve<A, F, B>(
+pub(super) async fn serve(
     io: Box<dyn Duplex>,
     version: Version,
     PortSettings { config, stop, gave_way }: &PortSettings,
-    close_request: impl Future<Output = CloseRequest>,
-    handle: A,
-) -> Result<(), ConnectionError>
-where
-    A: Fn(Request<Incoming>, Arc<Stall>) -> F + Clone + Send + 'static,
-    F: Future<Output = Response<B>> + Send + 'static,
-    B: Body<Data = Bytes> + Send + 'static,
-    B::Error: Into<AnyError>,
-{
+    mut close_request: Pin<&mut (dyn Future<Output = CloseRequest> + Send)>,
+    handle: Box<dyn Fn(Request<Incoming>, Arc<Stall>) -> Responding + Send>,
+) -> Result<(), ConnectionError> {
     let requests = Requests::new(gave_way);
     let service = service_fn({
         let requests = Arc::clone(&requests);
@@ -120,7 +114,6 @@ where
     // requests since the last check is idle, so it is closed after one to two idle timeouts.
     let mut check = pin!(sleep(config.head_timeout));
     let mut started_before = 0;
-    let mut close_request = pin!(close_request);
     let mut drain_timeout = config.drain_timeout;
     let reason = loop {
         tokio::select! {

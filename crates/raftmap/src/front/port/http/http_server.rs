@@ -2,15 +2,15 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use http::{HeaderMap, HeaderValue, Request, Response, header};
-use http_body_util::{BodyExt, Either as EitherBody};
-use hyper::body::{Body, Incoming};
+use http::{HeaderMap, HeaderValue, Request, header};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
 use tokio::io::BufReader;
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::sync::Notify;
@@ -21,7 +21,7 @@ use tracing::{debug, info};
 
 use super::body;
 use super::connection::{self, CloseRequest, PortSettings, Version};
-use super::sending::AnyError;
+use super::handler::Handler;
 use super::takeover::Duplex;
 use crate::api::{Code, Failure};
 use crate::front::port::callers::access::Caller;
@@ -30,7 +30,7 @@ use crate::front::port::connections::accept::{
     Acceptor, Admitted, Counted, REJECT_TIMEOUT, Verdict, set_socket_options,
 };
 use crate::front::port::connections::connection_limit::LimitReached;
-use crate::front::port::memory::stall::{GAVE_WAY, Stall};
+use crate::front::port::memory::stall::GAVE_WAY;
 use crate::listen::OpenPort;
 use crate::tls::renewal::Trust;
 
@@ -45,30 +45,6 @@ const TLS_HANDSHAKE: u8 = 22;
 
 /// Time after which a rejected client may retry.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-
-/// Responds to the requests of all connections.
-pub(crate) trait Handler: Send + Sync + 'static {
-    type Body: Body<Data = Bytes, Error: Into<AnyError>> + Send + 'static;
-    type Rejection: Body<Data = Bytes, Error: Into<AnyError>> + Send + 'static;
-
-    fn handle(
-        self: Arc<Self>,
-        caller: Caller,
-        request: Request<Incoming>,
-        stall: Arc<Stall>,
-    ) -> impl Future<Output = Response<Self::Body>> + Send + 'static;
-
-    /// Whether a request for this path asks for health or status. It is served on a connection beyond the limit, too.
-    fn is_probe(&self, path: &str) -> bool;
-
-    /// The response to a request with these headers on a connection that exceeds a limit.
-    fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<Self::Rejection>;
-
-    /// What HTTP is read from and written to, after TLS.
-    fn adapt(&self, connection: Box<dyn Duplex>) -> Box<dyn Duplex> {
-        connection
-    }
-}
 
 /// Where connections arrive, and how they are secured.
 pub struct Entrance {
@@ -96,25 +72,21 @@ impl Entrance {
 }
 
 /// What the connections of a port share.
-pub(crate) struct HttpServer<H> {
+pub(crate) struct HttpServer {
     acceptor: Acceptor,
     settings: PortSettings,
-    handler: Arc<H>,
+    handler: Arc<dyn Handler>,
 }
 
-impl<H: Handler> HttpServer<H> {
+impl HttpServer {
     pub(crate) fn new(
         acceptor: Acceptor,
         config: Arc<ClientPortConfig>,
         stop: CancellationToken,
-        handler: H,
+        handler: Arc<dyn Handler>,
     ) -> Arc<Self> {
-        let gave_way = Arc::new(grpc_status(&handler, &Failure::unknown(Code::Overloaded, GAVE_WAY)));
-        Arc::new(Self {
-            acceptor,
-            settings: PortSettings { config, stop, gave_way },
-            handler: Arc::new(handler),
-        })
+        let gave_way = Arc::new(grpc_status(&*handler, &Failure::unknown(Code::Overloaded, GAVE_WAY)));
+        Arc::new(Self { acceptor, settings: PortSettings { config, stop, gave_way }, handler })
     }
 
     /// Serves the connections of `entrance` until the port is closed.
@@ -223,17 +195,14 @@ impl<H: Handler> HttpServer<H> {
         io: Box<dyn Duplex>,
         version: Version,
         caller: Caller,
-        close_request: impl Future<Output = CloseRequest>,
+        close_request: impl Future<Output = CloseRequest> + Send,
     ) {
         debug!(%caller, ?version, "connected");
         let handle = {
             let (handler, caller) = (Arc::clone(&self.handler), caller.clone());
-            move |request: Request<Incoming>, stall| {
-                // Boxed, because the future is moved several times before it runs.
-                Box::pin(Arc::clone(&handler).handle(caller.clone(), request, stall))
-            }
+            move |request, stall| Arc::clone(&handler).handle(caller.clone(), request, stall)
         };
-        match connection::serve(io, version, &self.settings, close_request, handle).await {
+        match connection::serve(io, version, &self.settings, pin!(close_request), Box::new(handle)).await {
             Ok(()) => debug!(%caller, "disconnected"),
             Err(error) => debug!(%caller, %error, "disconnected"),
         }
@@ -256,31 +225,33 @@ impl<H: Handler> HttpServer<H> {
         let handle = {
             let (responded, handler) = (Arc::clone(&responded), Arc::clone(&self.handler));
             move |request: Request<Incoming>, stall| {
-                let (responded, handler) = (Arc::clone(&responded), Arc::clone(&handler));
-                let (caller, failure) = (caller.clone(), failure.clone());
-                async move {
-                    if handler.is_probe(request.uri().path()) {
-                        return Box::pin(handler.handle(caller, request, stall)).await.map(EitherBody::Left);
-                    }
+                if handler.is_probe(request.uri().path()) {
+                    return Arc::clone(&handler).handle(caller.clone(), request, stall);
+                }
+                let (responded, handler, failure) =
+                    (Arc::clone(&responded), Arc::clone(&handler), failure.clone());
+                Box::pin(async move {
                     responded.notify_one();
                     let (parts, mut body) = request.into_parts();
                     body::discard(&mut body, &parts.headers, Instant::now() + REJECT_TIMEOUT / 2).await;
-                    handler.reject(&parts.headers, &failure).map(EitherBody::Right)
-                }
+                    handler.reject(&parts.headers, &failure)
+                })
             }
         };
         let close_request = async {
             let _timed_out = timeout(REJECT_TIMEOUT / 2, responded.notified()).await;
             CloseRequest { reason, drain_timeout: REJECT_TIMEOUT }
         };
-        if let Err(error) = connection::serve(io, version, &self.settings, close_request, handle).await {
+        if let Err(error) =
+            connection::serve(io, version, &self.settings, pin!(close_request), Box::new(handle)).await
+        {
             debug!(%error, "a connection that was turned away failed");
         }
     }
 }
 
 /// The trailers with which `handler` reports a failure in gRPC.
-fn grpc_status(handler: &impl Handler, failure: &Failure) -> HeaderMap {
+fn grpc_status(handler: &dyn Handler, failure: &Failure) -> HeaderMap {
     let request =
         HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"))]);
     let (mut head, body) = handler.reject(&request, failure).into_parts();

@@ -14,7 +14,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::encoded::EncodedSizes;
-use super::http_server::{Entrance, Handler, HttpServer};
+use super::handler::{AnyBody, Handler, Responding, any_body, responding};
+use super::http_server::{Entrance, HttpServer};
 use super::takeover::Duplex;
 use super::{body, timeouts};
 use crate::api::{Call, Failure, FailureOutcome, by_deadline};
@@ -97,7 +98,7 @@ impl HttpPort {
         let (meters, config) = (Arc::new(Meters::new(config.audit.clone())), Arc::new(config));
         let handler = ServiceHandler::new(service, &config, &meters, limits);
         let acceptor = Acceptor::new(Arc::new(admission), &config, meters);
-        HttpServer::new(acceptor, config, stop, handler).open(entrance).map(Self)
+        HttpServer::new(acceptor, config, stop, Arc::new(handler)).open(entrance).map(Self)
     }
 
     /// The address that it listens on.
@@ -154,30 +155,28 @@ impl<S> ServiceHandler<S> {
 }
 
 impl<S: HttpService> Handler for ServiceHandler<S> {
-    type Body = S::Body;
-    type Rejection = S::Body;
-
     fn handle(
         self: Arc<Self>,
         caller: Caller,
         mut request: Request<Incoming>,
         stall: Arc<Stall>,
-    ) -> impl Future<Output = Response<S::Body>> + Send + 'static {
+    ) -> Responding {
         let config = &self.port.config;
         let timeout = timeouts::take(request.headers_mut()).unwrap_or(config.request_timeout);
         let deadline = Instant::now() + timeout.min(config.request_timeout_max);
         let traceparent = || request.headers().get("traceparent").and_then(|value| value.to_str().ok());
         let arrival = Arrival::new(&config.tracer, deadline, traceparent, "");
         let (port, is_probe) = (Arc::clone(&self.port), self.is_probe(request.uri().path()));
-        Arc::clone(&self.service).handle(HttpCall { caller, arrival, port, stall, is_probe }, request)
+        let call = HttpCall { caller, arrival, port, stall, is_probe };
+        responding(Arc::clone(&self.service).handle(call, request))
     }
 
     fn is_probe(&self, path: &str) -> bool {
         self.service.is_probe(path)
     }
 
-    fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<S::Body> {
-        self.service.reject(request, failure)
+    fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<AnyBody> {
+        self.service.reject(request, failure).map(any_body)
     }
 
     fn adapt(&self, connection: Box<dyn Duplex>) -> Box<dyn Duplex> {

@@ -3,6 +3,7 @@
 //! | module | task |
 //! |---|---|
 //! | `http_server` | serves the admitted connections of a port, and tells the others the limit |
+//! | `handler` | what a protocol implements for that server |
 //! | `connection` | serves one connection, and closes it when it is idle or the server stops |
 //! | `cork`, `floods` | combine the writes of a connection, and guard against floods of frames |
 //! | `body`, `encoded`, `timeouts` | read a request within its limits of size and time |
@@ -18,6 +19,7 @@ mod connection;
 mod cork;
 pub(crate) mod encoded;
 mod floods;
+pub(crate) mod handler;
 pub(crate) mod http_server;
 pub(crate) mod http_service;
 mod sending;

@@ -12,6 +12,7 @@ use hyper::body::{Body, Frame, SizeHint};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
+use super::handler::{AnyBody, AnyError};
 use super::takeover::Takeover;
 use crate::front::port::memory::stall::{GAVE_WAY, Stall, Waiter};
 
@@ -23,8 +24,6 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 const STUCK_BYTES_MAX: usize = 4 << 20;
 /// The least that such a piece counts, since it may be a slice of a larger one.
 const STUCK_BYTES_MIN: usize = 128 << 10;
-
-pub(super) type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// The requests of one connection.
 #[derive(Default)]
@@ -88,13 +87,12 @@ impl RunningRequest {
         &self.requests.takeover
     }
 
-    pub(super) fn send<B>(self, response: Response<B>) -> Response<Sending<B>> {
+    pub(super) fn send(self, response: Response<AnyBody>) -> Response<Sending> {
         let content_type = response.headers().get(header::CONTENT_TYPE).map_or(&[][..], |it| it.as_bytes());
         let has_trailers = content_type.starts_with(b"application/grpc")
             && !content_type.starts_with(b"application/grpc-web");
         response.map(|body| {
-            let progress =
-                Progress { body: Some(Box::pin(body)), has_trailers, taken_bytes: 0, has_ended: false };
+            let progress = Progress { body: Some(body), has_trailers, taken_bytes: 0, has_ended: false };
             Sending(Arc::new(Shared { progress: Mutex::new(progress), running: self }))
         })
     }
@@ -108,35 +106,35 @@ impl Drop for RunningRequest {
 }
 
 /// The body of a response. It is not polled while the client reads nothing, so another request can take it away.
-pub(super) struct Sending<B>(Arc<Shared<B>>);
+pub(super) struct Sending(Arc<Shared>);
 
-struct Shared<B> {
-    progress: Mutex<Progress<B>>,
+struct Shared {
+    progress: Mutex<Progress>,
     running: RunningRequest,
 }
 
-struct Progress<B> {
+struct Progress {
     /// `None` after it gave way.
-    body: Option<Pin<Box<B>>>,
+    body: Option<AnyBody>,
     has_trailers: bool,
     /// The size of the last piece that the connection has taken.
     taken_bytes: usize,
     has_ended: bool,
 }
 
-impl<B> Shared<B> {
-    fn progress(&self) -> MutexGuard<'_, Progress<B>> {
+impl Shared {
+    fn progress(&self) -> MutexGuard<'_, Progress> {
         self.progress.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl<B> Progress<B> {
+impl Progress {
     fn stuck_bytes(&self) -> usize {
         self.taken_bytes.max(STUCK_BYTES_MIN)
     }
 }
 
-impl<B: Send> Waiter for Shared<B> {
+impl Waiter for Shared {
     fn give_way(&self) -> bool {
         // If it is locked, it is being polled, and may be making another response give way.
         let Ok(mut progress) = self.progress.try_lock() else { return false };
@@ -153,7 +151,7 @@ impl<B: Send> Waiter for Shared<B> {
     }
 }
 
-impl<B> Drop for Shared<B> {
+impl Drop for Shared {
     fn drop(&mut self) {
         let progress = self.progress.get_mut().unwrap_or_else(PoisonError::into_inner);
         if progress.body.is_none() {
@@ -162,7 +160,7 @@ impl<B> Drop for Shared<B> {
     }
 }
 
-impl<B: Body<Data = Bytes, Error: Into<AnyError>> + Send + 'static> Body for Sending<B> {
+impl Body for Sending {
     type Data = Bytes;
     type Error = AnyError;
 
@@ -181,13 +179,13 @@ impl<B: Body<Data = Bytes, Error: Into<AnyError>> + Send + 'static> Body for Sen
             );
         };
         stall.end();
-        let polled = body.as_mut().poll_frame(cx).map_err(Into::into);
+        let polled = body.as_mut().poll_frame(cx);
         if let Poll::Ready(Some(Ok(frame))) = &polled
             && let Some(piece) = frame.data_ref()
         {
             progress.taken_bytes = piece.len();
             requests.frames_sent.fetch_add(1, Ordering::Relaxed);
-            stall.begin(Arc::<Shared<B>>::downgrade(&self.0));
+            stall.begin(Arc::<Shared>::downgrade(&self.0));
         }
         polled
     }
