@@ -205,7 +205,7 @@ impl<E: Clone> SessionSlot<E> {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
+    use futures::FutureExt;
 
     use super::*;
 
@@ -213,12 +213,12 @@ mod tests {
         Ok(OpenSessionResponse { session_id: 7, max_in_flight: 3, ..OpenSessionResponse::default() })
     }
 
-    async fn assert_full(slot: &SessionSlot<Failed>) {
-        let waiting = tokio::time::timeout(Duration::from_secs(5), slot.sequence(opened));
-        assert!(waiting.await.is_err(), "a sequence number beyond the limit was issued");
+    fn assert_full(slot: &SessionSlot<Failed>) {
+        let issued = slot.sequence(opened).now_or_never();
+        assert!(issued.is_none(), "a sequence number beyond the limit was issued");
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn the_acknowledgement_is_the_lowest_sequence_still_needed() {
         let slot = SessionSlot::default();
         let first = slot.sequence(opened).await.unwrap();
@@ -231,19 +231,19 @@ mod tests {
         assert_eq!(third.tag().acknowledged_below, 3);
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn a_slow_write_delays_writes_too_far_ahead_of_it() {
         let slot = SessionSlot::default();
         let slow = slot.sequence(opened).await.unwrap();
         for _ in 0..2 {
             drop(slot.sequence(opened).await.unwrap());
         }
-        assert_full(&slot).await;
+        assert_full(&slot);
         drop(slow);
         assert_eq!(slot.sequence(opened).await.unwrap().tag().sequence, 4);
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn writes_waiting_for_a_forgotten_session_continue_in_the_next_one() {
         let slot = Arc::new(SessionSlot::default());
         let mut sequences = Vec::new();
@@ -259,7 +259,7 @@ mod tests {
         assert_eq!(waiting.await.unwrap().sequence, 1);
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn a_session_is_opened_once_for_all_waiting_writes() {
         let slot = SessionSlot::default();
         let openings = std::sync::atomic::AtomicU32::new(0);

@@ -6,8 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+#[cfg(test)]
+use raftmap_test_clock::{Instant, timeout_at};
 use tokio::sync::OwnedMutexGuard;
-use tokio::time::Instant;
+#[cfg(not(test))]
+use tokio::time::{Instant, timeout_at};
 
 /// A map and a key.
 type Name = (Arc<str>, Bytes);
@@ -44,14 +47,14 @@ impl Turns {
             let (name, arrived) = ((Arc::clone(map), key.clone()), Instant::now());
             let mut waiting = pin!(turn.join(name.clone(), arrived).lock_owned());
             let held = loop {
-                if let Ok(held) = tokio::time::timeout(timeout / 4, &mut waiting).await {
+                if let Ok(held) = timeout_at(Instant::now() + timeout / 4, &mut waiting).await {
                     break held;
                 }
                 let progressed = self.queues()[&name].progressed;
                 if progressed.max(arrived).elapsed() >= timeout {
                     return None;
                 }
-                turn.record_progress(progressed);
+                turn.record_progress_at(progressed);
             };
             turn.held.push(held);
         }
@@ -70,7 +73,11 @@ impl Turn<'_> {
     }
 
     /// Tells the calls behind this one that it is worth waiting.
-    pub(super) fn record_progress(&self, at: Instant) {
+    pub(super) fn record_progress(&self) {
+        self.record_progress_at(Instant::now());
+    }
+
+    fn record_progress_at(&self, at: Instant) {
         let mut queues = self.turns.queues();
         for name in &self.names {
             if let Some(queue) = queues.get_mut(name) {
@@ -96,7 +103,7 @@ impl Drop for Turn<'_> {
 #[cfg(test)]
 mod tests {
     use futures::future::join_all;
-    use tokio::time::sleep;
+    use raftmap_test_clock::sleep;
 
     use super::*;
 
@@ -111,7 +118,7 @@ mod tests {
             if let Some(turn) = &turn {
                 sleep(Duration::from_millis(if has_response { 1000 } else { 9000 })).await;
                 if has_response {
-                    turn.record_progress(Instant::now());
+                    turn.record_progress();
                 }
             }
             (start.elapsed().as_secs(), turn.is_some())
@@ -121,16 +128,20 @@ mod tests {
         ends
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn calls_wait_as_long_as_those_before_them_progress() {
-        let mut calls: Vec<&[&str]> = vec![&["b"]; 20];
-        calls.extend([&["a", "b"][..], &["a"], &["c"]]);
-        let expected: Vec<_> = (1..=22).chain([1]).map(|second| (second, true)).collect();
-        assert_eq!(run(&calls, true).await, expected);
+    #[test]
+    fn calls_wait_as_long_as_those_before_them_progress() {
+        raftmap_test_clock::run(async {
+            let mut calls: Vec<&[&str]> = vec![&["b"]; 20];
+            calls.extend([&["a", "b"][..], &["a"], &["c"]]);
+            let expected: Vec<_> = (1..=22).chain([1]).map(|second| (second, true)).collect();
+            assert_eq!(run(&calls, true).await, expected);
+        });
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn calls_give_up_together_if_no_server_responds() {
-        assert_eq!(run(&[&["a"][..]; 3], false).await, [(9, true), (8, false), (8, false)]);
+    #[test]
+    fn calls_give_up_together_if_no_server_responds() {
+        raftmap_test_clock::run(async {
+            assert_eq!(run(&[&["a"][..]; 3], false).await, [(9, true), (8, false), (8, false)]);
+        });
     }
 }

@@ -1,12 +1,22 @@
-//! The messages and services of etcd's API, as far as raftmap serves them. They are generated from `proto/`.
+//! The messages of etcd's API, as far as raftmap serves them. They are generated from `proto/`.
 
 pub use self::generated::{authpb, etcdserverpb, filespb, mvccpb, v3electionpb, v3lockpb};
 
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all, clippy::pedantic)]
 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::unwrap_used, rustdoc::all)]
 mod generated {
-    connectrpc::include_generated!();
+    include!(concat!(env!("OUT_DIR"), "/generated.rs"));
 }
+
+/// The request of a method with one response.
+pub trait Unary: buffa::Message {
+    /// The method's path in gRPC.
+    const PATH: &str;
+    /// The method's response.
+    type Response: buffa::Message;
+}
+
+include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 
 /// A field of a message.
 #[derive(Clone, Copy, Debug)]

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use connectrpc::Protocol;
 use connectrpc::client::{ClientConfig, Http2Connection, SharedHttp2Connection};
 use raftmap::local_cluster::free_loopback_addresses;
-use raftmap_etcd_proto::etcdserverpb::request_op::Request;
-use raftmap_etcd_proto::etcdserverpb::{
+use raftmap_etcd_stubs::etcdserverpb::request_op::Request;
+use raftmap_etcd_stubs::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, KvClient, LeaseClient, LeaseGrantRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
 };

@@ -24,4 +24,6 @@ fn tests_and_examples_need_no_second_build_of_the_dependencies() {
     assert!(program.len() > 100, "{program:?}");
     let built_again: Vec<_> = program.difference(&tests).collect();
     assert!(built_again.is_empty(), "the tests build these with other features: {built_again:#?}");
+    let for_tests: Vec<_> = program.iter().filter(|line| line.contains("test-util")).collect();
+    assert!(for_tests.is_empty(), "the program has features for tests: {for_tests:#?}");
 }

@@ -1,7 +1,7 @@
 //! `import --from-etcd --take-over`. The source is the etcd port of another server, behind a proxy that keeps alarms.
 //! The tests write to it only while no alarm is raised, as etcd would allow.
 
-use raftmap_etcd_proto::etcdserverpb::{AlarmMember, AlarmType};
+use raftmap_etcd_stubs::etcdserverpb::{AlarmMember, AlarmType};
 use raftmap_state::versioned::REVISION_GAP;
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;

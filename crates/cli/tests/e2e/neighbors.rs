@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use raftmap_etcd_proto::etcdserverpb::StatusRequest;
+use raftmap_etcd_stubs::etcdserverpb::StatusRequest;
 use raftmap_raft::NodeId;
 use raftmap_torture::neighbors::{
     ALL_PORTS, Client, Grpc, LARGE_BYTES, Large, Port, Target, flood, peak_memory_mib,

@@ -127,7 +127,7 @@ async fn run<T, E: From<MapError>>(
             Some(entries) => entries,
             None => client.get_many(keys.iter().cloned()).await.map_err(MapError::from)?.entries,
         };
-        turn.record_progress(Instant::now());
+        turn.record_progress();
         let (writes, result) = decide(&entries)?;
         if writes.is_empty() {
             return Ok(result);
@@ -145,7 +145,7 @@ async fn run<T, E: From<MapError>>(
             answer => answer,
         };
         let answer = answer.map_err(MapError::from)?;
-        turn.record_progress(Instant::now());
+        turn.record_progress();
         if answer.succeeded {
             return Ok(result);
         }

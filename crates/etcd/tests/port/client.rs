@@ -4,15 +4,15 @@ use bytes::Bytes;
 use connectrpc::client::{BidiStream, ClientConfig, Http2Connection, SharedHttp2Connection};
 use connectrpc::{ConnectError, Protocol};
 use hyper::body::Incoming;
-use raftmap_etcd_proto::etcdserverpb::request_op::Request;
-use raftmap_etcd_proto::etcdserverpb::watch_request::RequestUnion;
-use raftmap_etcd_proto::etcdserverpb::{
+use raftmap_etcd_stubs::etcdserverpb::request_op::Request;
+use raftmap_etcd_stubs::etcdserverpb::watch_request::RequestUnion;
+use raftmap_etcd_stubs::etcdserverpb::{
     CompactionRequest, KvClient, LeaseClient, LeaseGrantRequest, PutRequest, RangeRequest, RangeResponse,
     RequestOp, TxnRequest, TxnResponse, WatchClient, WatchCreateRequest, WatchRequest, WatchResponse,
     WatchResponseView,
 };
-use raftmap_etcd_proto::v3electionpb::ElectionClient;
-use raftmap_etcd_proto::v3lockpb::LockClient;
+use raftmap_etcd_stubs::v3electionpb::ElectionClient;
+use raftmap_etcd_stubs::v3lockpb::LockClient;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

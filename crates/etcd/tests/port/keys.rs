@@ -1,11 +1,11 @@
 //! Ranges and transactions.
 
-use raftmap_etcd_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
-use raftmap_etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
-use raftmap_etcd_proto::etcdserverpb::request_op::Request;
-use raftmap_etcd_proto::etcdserverpb::response_op::Response;
-use raftmap_etcd_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
-use raftmap_etcd_proto::mvccpb::KeyValue;
+use raftmap_etcd_stubs::etcdserverpb::compare::{CompareTarget, TargetUnion};
+use raftmap_etcd_stubs::etcdserverpb::range_request::{SortOrder, SortTarget};
+use raftmap_etcd_stubs::etcdserverpb::request_op::Request;
+use raftmap_etcd_stubs::etcdserverpb::response_op::Response;
+use raftmap_etcd_stubs::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
+use raftmap_etcd_stubs::mvccpb::KeyValue;
 
 use crate::client::{bytes, end_of, error_of, prefix, put, txn};
 use crate::cluster::{Cluster, one_server, one_server_with, port_config};

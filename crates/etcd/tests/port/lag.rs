@@ -3,7 +3,7 @@
 use std::pin::pin;
 use std::time::Duration;
 
-use raftmap_etcd_proto::etcdserverpb::RangeRequest;
+use raftmap_etcd_stubs::etcdserverpb::RangeRequest;
 use tokio::time::timeout;
 
 use crate::client::{prefix, watch_prefix};

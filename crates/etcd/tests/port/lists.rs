@@ -1,9 +1,9 @@
 //! Long lists as a Kubernetes API server reads them: in pages, or as a stream. And the compaction that ends them.
 
 use connectrpc::ErrorCode;
-use raftmap_etcd_proto::etcdserverpb::range_request::SortOrder;
-use raftmap_etcd_proto::etcdserverpb::request_op::Request;
-use raftmap_etcd_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest, RangeResponse};
+use raftmap_etcd_stubs::etcdserverpb::range_request::SortOrder;
+use raftmap_etcd_stubs::etcdserverpb::request_op::Request;
+use raftmap_etcd_stubs::etcdserverpb::{DeleteRangeRequest, RangeRequest, RangeResponse};
 
 use crate::client::{Etcd, bytes, error_of, prefix, put, stream};
 use crate::cluster::{Cluster, one_server};

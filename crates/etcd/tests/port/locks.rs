@@ -2,11 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use raftmap_etcd_proto::etcdserverpb::{
+use raftmap_etcd_stubs::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseRevokeRequest, LeaseTimeToLiveRequest, PutRequest,
 };
-use raftmap_etcd_proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
-use raftmap_etcd_proto::v3lockpb::{LockRequest, UnlockRequest};
+use raftmap_etcd_stubs::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
+use raftmap_etcd_stubs::v3lockpb::{LockRequest, UnlockRequest};
 
 use crate::client::{Etcd, bytes, error_of, prefix, put, watch_prefix};
 use crate::cluster::one_server;

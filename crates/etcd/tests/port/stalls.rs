@@ -4,8 +4,8 @@ use buffa::Message;
 use bytes::Bytes;
 use futures::future::join_all;
 use h2::{RecvStream, SendStream};
-use raftmap_etcd_proto::etcdserverpb::watch_request::RequestUnion;
-use raftmap_etcd_proto::etcdserverpb::{
+use raftmap_etcd_stubs::etcdserverpb::watch_request::RequestUnion;
+use raftmap_etcd_stubs::etcdserverpb::{
     DeleteRangeRequest, LeaseKeepAliveRequest, WatchCreateRequest, WatchRequest,
 };
 use tokio::net::TcpStream;

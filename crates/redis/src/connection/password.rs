@@ -18,7 +18,10 @@ use std::time::Duration;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use raftmap::front::counted_address;
+#[cfg(test)]
+use raftmap_test_clock::{Instant, sleep, timeout_at};
 use tokio::sync::{Mutex as Queue, watch};
+#[cfg(not(test))]
 use tokio::time::{Instant, sleep, timeout_at};
 
 /// How long a wrong password delays the next check for its address.
@@ -151,7 +154,7 @@ fn remember<T: PartialEq>(latest: &mut VecDeque<T>, item: T) {
 
 #[cfg(test)]
 mod tests {
-    use tokio::task::JoinSet;
+    use futures::future::{RemoteHandle, join_all};
 
     use super::*;
 
@@ -160,12 +163,15 @@ mod tests {
     }
 
     /// Starts attempts, as if each had its own connection.
-    async fn start(password: &RedisPassword, attempts: impl Iterator<Item = (u32, u32)>) -> JoinSet<Verdict> {
+    async fn start(
+        password: &RedisPassword,
+        attempts: impl Iterator<Item = (u32, u32)>,
+    ) -> Vec<RemoteHandle<Verdict>> {
         let attempt = |(from, guess): (u32, u32)| {
             let password = password.clone();
             async move { password.check(host(from), &guess.to_be_bytes()).await }
         };
-        let running = attempts.map(attempt).collect();
+        let running = attempts.map(attempt).map(raftmap_test_clock::spawn).collect();
         sleep(Duration::from_millis(1)).await;
         running
     }
@@ -176,44 +182,54 @@ mod tests {
         began.elapsed()
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn many_connections_of_one_address_get_twenty_guesses_a_second() {
-        let (password, began) = (RedisPassword::new("secret"), Instant::now());
-        let guesses = start(&password, (0..500).map(|guess| (1, guess))).await;
-        assert!(time_to_admit(&password, 2).await <= STRANGERS_PAUSE);
-        let checked =
-            guesses.join_all().await.into_iter().filter(|verdict| *verdict == Verdict::Wrong).count();
-        assert!((190..=210).contains(&checked), "{checked}");
-        assert!(began.elapsed() < Duration::from_secs(11));
-        assert_eq!(time_to_admit(&password, 1).await, Duration::ZERO, "nobody stays locked out");
+    #[test]
+    fn many_connections_of_one_address_get_twenty_guesses_a_second() {
+        raftmap_test_clock::run(async {
+            let (password, began) = (RedisPassword::new("secret"), Instant::now());
+            let guesses = start(&password, (0..500).map(|guess| (1, guess))).await;
+            assert!(time_to_admit(&password, 2).await <= STRANGERS_PAUSE);
+            let checked =
+                join_all(guesses).await.into_iter().filter(|verdict| *verdict == Verdict::Wrong).count();
+            assert!((190..=210).contains(&checked), "{checked}");
+            assert!(began.elapsed() < Duration::from_secs(11));
+            assert_eq!(time_to_admit(&password, 1).await, Duration::ZERO, "nobody stays locked out");
+        });
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn a_right_guess_is_not_revealed_before_its_turn() {
-        let password = RedisPassword::new("secret");
-        let _guesses = start(&password, (0..21).map(|guess| (1, guess))).await;
-        assert!(time_to_admit(&password, 1).await >= Duration::from_secs(1));
+    #[test]
+    fn a_right_guess_is_not_revealed_before_its_turn() {
+        raftmap_test_clock::run(async {
+            let password = RedisPassword::new("secret");
+            let _guesses = start(&password, (0..21).map(|guess| (1, guess))).await;
+            assert!(time_to_admit(&password, 1).await >= Duration::from_secs(1));
+        });
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn many_addresses_share_a_limit_that_spares_known_clients() {
-        let password = RedisPassword::new("secret");
-        time_to_admit(&password, 1).await;
-        let _guesses = start(&password, (100..=200).map(|number| (number, number))).await;
-        assert_eq!(time_to_admit(&password, 1).await, Duration::ZERO);
-        assert_eq!(time_to_admit(&password, 2).await.as_secs(), 1);
+    #[test]
+    fn many_addresses_share_a_limit_that_spares_known_clients() {
+        raftmap_test_clock::run(async {
+            let password = RedisPassword::new("secret");
+            time_to_admit(&password, 1).await;
+            let _guesses = start(&password, (100..=200).map(|number| (number, number))).await;
+            assert_eq!(time_to_admit(&password, 1).await, Duration::ZERO);
+            assert_eq!(time_to_admit(&password, 2).await.as_secs(), 1);
+        });
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn an_outdated_password_delays_its_address_only_once() {
-        let password = RedisPassword::new("secret");
-        let repeats = start(&password, (0..500).map(|_| (1, 7))).await;
-        assert!(time_to_admit(&password, 1).await < 2 * ADDRESS_PAUSE);
-        assert_eq!(repeats.join_all().await, [Verdict::Wrong; 500]);
+    #[test]
+    fn an_outdated_password_delays_its_address_only_once() {
+        raftmap_test_clock::run(async {
+            let password = RedisPassword::new("secret");
+            let repeats = start(&password, (0..500).map(|_| (1, 7))).await;
+            assert!(time_to_admit(&password, 1).await < 2 * ADDRESS_PAUSE);
+            assert_eq!(join_all(repeats).await, [Verdict::Wrong; 500]);
+        });
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn an_empty_password_admits_nobody() {
-        assert_eq!(RedisPassword::new("").check(host(1), b"").await, Verdict::Wrong);
+    #[test]
+    fn an_empty_password_admits_nobody() {
+        raftmap_test_clock::run(async {
+            assert_eq!(RedisPassword::new("").check(host(1), b"").await, Verdict::Wrong);
+        });
     }
 }

@@ -3,8 +3,8 @@
 use buffa::Message;
 use bytes::Bytes;
 use futures::future::try_join_all;
-use raftmap_etcd_proto::etcdserverpb as etcd;
-use raftmap_etcd_proto::etcdserverpb::watch_request::RequestUnion;
+use raftmap_etcd_stubs::etcdserverpb as etcd;
+use raftmap_etcd_stubs::etcdserverpb::watch_request::RequestUnion;
 use raftmap_proto::v1;
 use tokio::io::AsyncWriteExt;
 

@@ -84,11 +84,11 @@ impl<'a> Source<'a> {
                 limit: i64::try_from(cursor.limit).unwrap_or(i64::MAX),
                 ..RangeRequest::default()
             };
-            match self.call(async |etcd| etcd.kv.range(request.clone()).await).await {
+            match self.call(async |etcd| etcd.call(request.clone()).await).await {
                 Err(error) if error.code == ErrorCode::ResourceExhausted && cursor.limit > 1 => {
                     cursor.limit = 1
                 }
-                page => break page?.into_owned(),
+                page => break page?,
             }
         };
         let bytes = page.kvs.iter().map(|entry| entry.key.len() + entry.value.len()).sum();
@@ -100,17 +100,16 @@ impl<'a> Source<'a> {
 
     /// All leases that have not expired. `used` are those of keys, which a lagging member may not list yet.
     pub(crate) async fn leases(&mut self, used: &BTreeSet<i64>) -> Result<Leases, ConnectError> {
-        let listed = self.call(async |etcd| etcd.lease.lease_leases(LeaseLeasesRequest {}).await).await?;
-        let listed: BTreeSet<i64> = listed.into_owned().leases.iter().map(|lease| lease.id).collect();
+        let listed = self.call(async |etcd| etcd.call(LeaseLeasesRequest {}).await).await?;
+        let listed: BTreeSet<i64> = listed.leases.iter().map(|lease| lease.id).collect();
         let ids: Vec<i64> = listed.union(used).copied().collect();
         let mut leases = Leases::new();
         for ids in ids.chunks(LEASES_IN_FLIGHT) {
             let look_up = async |etcd: &Connection| {
-                let request = |&id| etcd.lease.lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false });
+                let request = |&id| etcd.call(LeaseTimeToLiveRequest { id, keys: false });
                 try_join_all(ids.iter().map(request)).await
             };
             for (id, lease) in ids.iter().zip(self.call(look_up).await?) {
-                let lease = lease.into_owned();
                 // The remaining time is rounded down, so it is 0 during the last second.
                 if lease.ttl >= 0 && lease.granted_ttl > 0 {
                     leases.insert(*id, lease.granted_ttl.cast_unsigned());
@@ -146,7 +145,7 @@ impl<'a> Source<'a> {
 async fn snapshot(etcd: &Connection) -> Result<Snapshot, ConnectError> {
     let count =
         RangeRequest { key: ALL_KEYS, range_end: ALL_KEYS, count_only: true, ..RangeRequest::default() };
-    let counted = etcd.kv.range(count).await?.into_owned();
+    let counted = etcd.call(count).await?;
     let (cluster_id, revision) = (counted.header.cluster_id, counted.header.revision);
     Ok(Snapshot { cluster_id, revision, keys: counted.count.cast_unsigned() })
 }

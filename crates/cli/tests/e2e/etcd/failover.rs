@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Instant;
 
-use raftmap_etcd_proto::etcdserverpb::{LeaseTimeToLiveRequest, PutRequest, RangeRequest};
+use raftmap_etcd_stubs::etcdserverpb::{LeaseTimeToLiveRequest, PutRequest, RangeRequest};
 use raftmap_raft::NodeId;
 use serde_json::json;
 

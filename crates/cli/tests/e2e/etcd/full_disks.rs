@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use raftmap_etcd_proto::etcdserverpb::DeleteRangeRequest;
+use raftmap_etcd_stubs::etcdserverpb::DeleteRangeRequest;
 use raftmap_raft::NodeId;
 
 use super::ARGUMENTS;

@@ -5,7 +5,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use raftmap_etcd_proto::etcdserverpb::LeaseKeepAliveRequest;
+use raftmap_etcd_stubs::etcdserverpb::LeaseKeepAliveRequest;
 use raftmap_raft::NodeId;
 
 use super::ARGUMENTS;

@@ -3,12 +3,12 @@
 use std::fs;
 
 use raftmap::users::Token;
-use raftmap_etcd_proto::etcdserverpb::request_op::Request;
-use raftmap_etcd_proto::etcdserverpb::{
+use raftmap_etcd_stubs::etcdserverpb::request_op::Request;
+use raftmap_etcd_stubs::etcdserverpb::{
     AuthClient, AuthenticateRequest, CompactionRequest, Compare, DeleteRangeRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, PutRequest, RequestOp, TxnRequest,
 };
-use raftmap_etcd_proto::v3lockpb::LockRequest;
+use raftmap_etcd_stubs::v3lockpb::LockRequest;
 
 use super::client::{bytes, end_of, error_of, one_server, prefix, put, stream, txn, watch_prefix};
 use crate::support::until;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use raftmap_etcd_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest, WatchCreateRequest};
+use raftmap_etcd_stubs::etcdserverpb::{DeleteRangeRequest, RangeRequest, WatchCreateRequest};
 use raftmap_state::LEVEL;
 
 use super::ARGUMENTS;

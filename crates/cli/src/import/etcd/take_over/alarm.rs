@@ -29,8 +29,8 @@ fn request(action: AlarmAction) -> AlarmRequest {
 
 /// Whether a take-over has raised the alarm. Fails if etcd has raised it itself.
 pub(super) async fn is_raised(source: &mut Source<'_>) -> Result<bool, Error> {
-    let listed = source.call(async |etcd| etcd.maintenance.alarm(request(AlarmAction::GET)).await).await?;
-    let alarms = listed.into_owned().alarms;
+    let listed = source.call(async |etcd| etcd.call(request(AlarmAction::GET)).await).await?;
+    let alarms = listed.alarms;
     match alarms.iter().find(|alarm| alarm.member_id != MEMBER_ID) {
         Some(alarm) => Err(Error::failed(format!(
             "etcd reports that the data of its member {:x} is corrupt\nRepair etcd first, or import from a sound \
@@ -43,19 +43,17 @@ pub(super) async fn is_raised(source: &mut Source<'_>) -> Result<bool, Error> {
 
 /// Fails unless the user may change alarms. The alarm must not be raised: this clears it.
 pub(super) async fn check_permission(source: &mut Source<'_>) -> Result<(), ConnectError> {
-    source.call(async |etcd| etcd.maintenance.alarm(request(AlarmAction::DEACTIVATE)).await).await.map(drop)
+    source.call(async |etcd| etcd.call(request(AlarmAction::DEACTIVATE)).await).await.map(drop)
 }
 
 pub(super) async fn raise(source: &mut Source<'_>) -> Result<(), ConnectError> {
-    source.call(async |etcd| etcd.maintenance.alarm(request(AlarmAction::ACTIVATE)).await).await.map(drop)
+    source.call(async |etcd| etcd.call(request(AlarmAction::ACTIVATE)).await).await.map(drop)
 }
 
 /// Uses new connections, because a broken one may be the reason to clear the alarm.
 pub(super) async fn clear(access: &Access) -> Result<(), ConnectError> {
     let attempt = async || {
-        let call = async {
-            Connection::open(access).await?.maintenance.alarm(request(AlarmAction::DEACTIVATE)).await
-        };
+        let call = async { Connection::open(access).await?.call(request(AlarmAction::DEACTIVATE)).await };
         let timed_out = |_| ConnectError::deadline_exceeded("etcd does not respond");
         tokio::time::timeout(CLEAR_TIMEOUT, call).await.map_err(timed_out)?.map(drop)
     };

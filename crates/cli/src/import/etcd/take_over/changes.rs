@@ -8,14 +8,12 @@ use std::time::Duration;
 use connectrpc::ConnectError;
 use connectrpc::client::CallOptions;
 use futures::StreamExt;
-use futures::stream::{self, LocalBoxStream};
-use raftmap_etcd_proto::etcdserverpb::watch_request::RequestUnion;
-use raftmap_etcd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use raftmap_etcd_proto::etcdserverpb::WatchCreateRequest;
 use raftmap_etcd_proto::mvccpb::{Event, KeyValue};
 
 use super::error::Error;
 use crate::client::etcd::access::Access;
-use crate::client::etcd::connection::Connection;
+use crate::client::etcd::connection::{Connection, WatchResponses};
 use crate::client::etcd::source::ALL_KEYS;
 
 /// How long to wait for a change that is known to exist, before the watch counts as broken.
@@ -27,12 +25,10 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 const ATTEMPTS: u32 = 10;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
-type Responses = LocalBoxStream<'static, Result<WatchResponse, ConnectError>>;
-
 /// A watch of all keys. It has its own connection, so that unread events do not block other calls.
 pub(super) struct Changes<'a> {
     access: &'a Access,
-    responses: Option<Responses>,
+    responses: Option<WatchResponses>,
     /// All changes up to this revision were returned.
     pub(super) revision: i64,
 }
@@ -87,7 +83,7 @@ impl<'a> Changes<'a> {
     }
 }
 
-async fn watch(access: &Access, start_revision: i64) -> Result<Responses, ConnectError> {
+async fn watch(access: &Access, start_revision: i64) -> Result<WatchResponses, ConnectError> {
     let create = WatchCreateRequest {
         key: ALL_KEYS,
         range_end: ALL_KEYS,
@@ -95,14 +91,7 @@ async fn watch(access: &Access, start_revision: i64) -> Result<Responses, Connec
         fragment: true,
         ..WatchCreateRequest::default()
     };
-    let etcd = Connection::open(access).await?;
-    let mut call = etcd.watch.watch_with_options(CallOptions::default().with_timeout(WATCH_TIMEOUT)).await?;
-    call.send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }).await?;
-    let responses = stream::try_unfold((etcd, call), async |(etcd, mut call)| {
-        let response = call.message::<WatchResponse>().await?;
-        Ok(response.map(|response| (response.to_owned_message(), (etcd, call))))
-    });
-    Ok(responses.boxed_local())
+    Connection::open(access).await?.watch(create, CallOptions::default().with_timeout(WATCH_TIMEOUT)).await
 }
 
 /// The revision after `changes`; `None` if they skip one. Some versions of etcd omit a deletion from a watch if they

@@ -17,7 +17,7 @@ pub(super) const IN_FLIGHT: usize = 64;
 /// The current revision of the cluster. Afterwards, the member has applied all earlier changes.
 pub(super) async fn revision(source: &mut Source<'_>) -> Result<i64, ConnectError> {
     let one_key = RangeRequest { key: ALL_KEYS, count_only: true, ..RangeRequest::default() };
-    Ok(source.call(async |etcd| etcd.kv.range(one_key.clone()).await).await?.into_owned().header.revision)
+    Ok(source.call(async |etcd| etcd.call(one_key.clone()).await).await?.header.revision)
 }
 
 /// Each of the `keys` at a revision.
@@ -27,14 +27,13 @@ pub(super) async fn keys(
     revision: i64,
 ) -> Result<Vec<Option<KeyValue>>, ConnectError> {
     let request = |key: &Bytes| RangeRequest { key: key.clone(), revision, ..RangeRequest::default() };
-    let read =
-        async |etcd: &Connection| try_join_all(keys.iter().map(|key| etcd.kv.range(request(key)))).await;
-    Ok(source.call(read).await?.into_iter().map(|found| found.into_owned().kvs.pop()).collect())
+    let read = async |etcd: &Connection| try_join_all(keys.iter().map(|key| etcd.call(request(key)))).await;
+    Ok(source.call(read).await?.into_iter().map(|mut found| found.kvs.pop()).collect())
 }
 
 pub(super) async fn lease_ids(source: &mut Source<'_>) -> Result<BTreeSet<i64>, ConnectError> {
-    let listed = source.call(async |etcd| etcd.lease.lease_leases(LeaseLeasesRequest {}).await).await?;
-    Ok(listed.into_owned().leases.iter().map(|lease| lease.id).collect())
+    let listed = source.call(async |etcd| etcd.call(LeaseLeasesRequest {}).await).await?;
+    Ok(listed.leases.iter().map(|lease| lease.id).collect())
 }
 
 /// Those of the leases that still exist. This includes expired ones that a read-only etcd cannot remove.
@@ -42,10 +41,10 @@ pub(super) async fn leases(source: &mut Source<'_>, ids: &[i64]) -> Result<Lease
     let mut leases = Leases::new();
     for ids in ids.chunks(IN_FLIGHT) {
         let look_up = async |etcd: &Connection| {
-            let request = |&id| etcd.lease.lease_time_to_live(LeaseTimeToLiveRequest { id, keys: false });
+            let request = |&id| etcd.call(LeaseTimeToLiveRequest { id, keys: false });
             try_join_all(ids.iter().map(request)).await
         };
-        let granted = source.call(look_up).await?.into_iter().map(|lease| lease.into_owned().granted_ttl);
+        let granted = source.call(look_up).await?.into_iter().map(|lease| lease.granted_ttl);
         let existing = ids.iter().zip(granted).filter(|(_, seconds)| *seconds > 0);
         leases.extend(existing.map(|(id, seconds)| (*id, seconds.cast_unsigned())));
     }

@@ -133,10 +133,10 @@ impl Budget {
     }
 
     /// Frees the large reservations of all slow clients.
-    pub(crate) fn reclaim_large(&self) {
+    pub(crate) fn reclaim_large(&self, now: Instant) {
         let all: Vec<_> = self.holders().by_address.values().cloned().collect();
         for holder in all.into_iter().filter_map(|(_, holder)| holder.upgrade()) {
-            let is_slow = holder.stall.since().is_some_and(|since| since.elapsed() >= SLOW_AFTER);
+            let is_slow = holder.stall.since().is_some_and(|since| now >= since + SLOW_AFTER);
             if is_slow && holder.bytes() > SMALL_BYTES_MAX {
                 holder.give_way();
             }
@@ -362,16 +362,17 @@ mod tests {
         assert_eq!(second.hold(15 << 20), Ok(()));
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn at_the_memory_limit_only_large_holders_with_slow_clients_give_way() {
+    #[test]
+    fn at_the_memory_limit_only_large_holders_with_slow_clients_give_way() {
         let budget = Budget::new(16 << 20);
         let [slow, small, fast] = [(); 3].map(|()| budget.share(&Arc::default()));
         assert!(slow.grow(1 << 20).and(small.grow(1000)).and(fast.grow(1 << 20)).is_ok());
         let client = Arc::new(Notify::new());
         [&slow, &small].into_iter().for_each(|it| it.stall.begin(Arc::<Notify>::downgrade(&client)));
-        tokio::time::advance(SLOW_AFTER).await;
+        let stalled = Instant::now();
+        while Instant::now() == stalled {}
         fast.stall.begin(Arc::<Notify>::downgrade(&client));
-        budget.reclaim_large();
+        budget.reclaim_large(stalled + SLOW_AFTER);
         assert_eq!([&slow, &small, &fast].map(|holder| holder.bytes()), [0, 1000, 1 << 20]);
     }
 

@@ -93,7 +93,7 @@ fn yield_to(pressure: Pressure) {
     memory::for_reads().set_short(is_short);
     pools.iter().for_each(|pool| pool.set_short(is_short));
     if pressure == Pressure::Critical {
-        pools.iter().for_each(|pool| pool.reclaim_large());
+        pools.iter().for_each(|pool| pool.reclaim_large(Instant::now().into()));
         SNAPSHOTS.all().iter().for_each(|pool| while pool.reclaim() {});
     }
 }
