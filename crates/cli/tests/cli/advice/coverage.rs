@@ -27,7 +27,7 @@ const ONLY_SERVE: [(&str, &str); 12] = [
     ("etcd/src/auth/calls.rs", "users"),
 ];
 
-pub(crate) fn files_below(path: &Path) -> Vec<PathBuf> {
+pub(super) fn files_below(path: &Path) -> Vec<PathBuf> {
     if path.is_file() {
         return vec![path.to_owned()];
     }

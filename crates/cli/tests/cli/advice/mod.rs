@@ -24,5 +24,3 @@ mod redis_access;
 mod redis_limits;
 mod server;
 mod settings;
-
-pub(crate) use self::coverage::files_below;

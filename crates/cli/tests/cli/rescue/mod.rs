@@ -3,7 +3,6 @@
 mod backups;
 mod copies;
 mod dead_ends;
-mod messages;
 mod printed;
 mod revert;
 mod shop;
