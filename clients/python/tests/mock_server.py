@@ -2,15 +2,13 @@
 
 from __future__ import annotations
 
-import json
 import socket
 import threading
-import time
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
 
-from fakes import DELAY, LOST, FakeChannel, FakeServer
+from fakes import FakeChannel, FakeServer
 
 
 class Timers:
@@ -45,10 +43,8 @@ class Sender:
 
 
 class MockServer(FakeServer):
-    def __init__(self, http1: Callable[[Any], Any] | None = None, **calls: Any) -> None:
-        """`http1` responds to gets in HTTP/1.1, as bytes if it includes the headers. By default, that is refused."""
+    def __init__(self, **calls: Any) -> None:
         super().__init__(**calls)
-        self._http1 = http1
         self._listener = socket.create_server(("127.0.0.1", 0), backlog=1000)
         self.address = f"127.0.0.1:{self._listener.getsockname()[1]}"
         #: How many connections there are, and how many there were.
@@ -72,32 +68,10 @@ class MockServer(FakeServer):
                 threading.Thread(target=self._follow, args=(raw,), daemon=True).start()
 
     def _follow(self, raw: socket.socket) -> None:
-        with raw, suppress(OSError):
-            if raw.recv(4, socket.MSG_PEEK) == b"POST":
-                self._serve_http1(raw)
-            else:
-                self._serve_http2(raw)
-        self.open -= 1
-
-    def _serve_http2(self, raw: socket.socket) -> None:
         channel: Any = FakeChannel(Timers(), self)  # type: ignore[arg-type]
         channel.start(Sender(raw))
-        while data := raw.recv(1 << 16):
-            channel.outbox.append(data)
-            channel.flush()
-
-    def _serve_http1(self, raw: socket.socket) -> None:
-        raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        while self._http1 and (request := raw.recv(1 << 16)):
-            head, _, body = request.partition(b"\r\n\r\n")
-            response = self._http1(json.loads(body)) if b"Map/Get" in head else {}
-            if response == LOST:
-                return
-            if not isinstance(response, bytes):
-                time.sleep(response.get(DELAY, 0))
-                content = json.dumps({"details": response["error"]} if "error" in response else response).encode()
-                status = 400 if "error" in response else 200
-                response = b"HTTP/1.1 %d X\r\nContent-Length: %d\r\n\r\n%s" % (status, len(content), content)
-            for part in (response[:20], response[20:-3], response[-3:]):
-                raw.sendall(part)
-                time.sleep(0.002)
+        with raw, suppress(OSError):
+            while data := raw.recv(1 << 16):
+                channel.outbox.append(data)
+                channel.flush()
+        self.open -= 1

@@ -45,7 +45,7 @@ class BlockingChannel:
         self.outbox: deque[bytes] = deque()
         self._raw = raw
         self._sending, self._reading = threading.Lock(), threading.Lock()
-        self._is_readable, self._is_writable = readiness(raw, to_write=False), readiness(raw, to_write=True)
+        self._is_readable, self._is_writable = _readiness(raw, to_write=False), _readiness(raw, to_write=True)
         #: Wakes the thread.
         self._wanted = threading.Event()
         self._is_lost = False
@@ -162,7 +162,7 @@ class BlockingChannel:
         self._raw.close()
 
 
-def readiness(raw: socket.socket, *, to_write: bool) -> Callable[[float], object]:
+def _readiness(raw: socket.socket, *, to_write: bool) -> Callable[[float], object]:
     """A function that waits for some milliseconds until the socket is ready, and returns whether it is."""
     # Windows lacks `poll`. Elsewhere, `select` fails in a program with many open files.
     if not hasattr(select, "poll"):
@@ -223,8 +223,6 @@ class BlockingFlag:
 
 
 class BlockingIo(Io):
-    can_block = True
-
     def gate(self, places: int) -> BlockingGate:
         return BlockingGate(places)
 

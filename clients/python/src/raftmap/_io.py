@@ -105,8 +105,6 @@ class Io(Protocol):
 
     #: Whether the callers are tasks of an event loop, whose requests can share messages.
     has_event_loop: bool = False
-    #: Whether a caller can wait for a socket of its own.
-    can_block: bool = False
 
     def gate(self, places: int) -> Gate: ...
 

@@ -19,7 +19,6 @@ from ._cluster import Cluster, Server
 from ._connection import Connection
 from ._exchange import Exchange
 from ._home import Mark, Verdict
-from ._http1 import Http1
 from ._http2 import ProtocolError
 from ._io import Io, LookupTimeout
 from ._poll import Poll
@@ -57,7 +56,6 @@ class Network:
         self._attempts: dict[Server, Attempt] = {}
         #: The latest one for each server.
         self._batches: dict[Server, Batch] = {}
-        self._http1: dict[Server, Http1] = {}
         self.is_closed = False
 
     def close(self) -> None:
@@ -71,14 +69,10 @@ class Network:
         for connections in self._connections.values():
             for connection in connections:
                 connection.abandon()
-        for http1 in self._http1.values():
-            http1.abandon()
 
     def retire(self, server: Server) -> None:
         """The server is of no more use."""
         self._batches.pop(server, None)
-        if http1 := self._http1.pop(server, None):
-            http1.close()
         for connection in self._connections.pop(server, []):
             connection.retire()
 
@@ -132,16 +126,6 @@ class Network:
     ) -> Any:
         """Sends a request that has one response, and returns that. The server may wait for `wait` seconds before it
         responds. It gets `extra` seconds more than usual, as long as it responds to pings."""
-        # HTTP/1.1 has no pings.
-        if method == "Map/Get" and not extra and (http1 := self._http1.get(server)):
-            began = self._io.now()
-            try:
-                if answer := http1.get(body, self.until(deadline, len(body)), deadline):
-                    return _content(server, *answer)
-            except TimeoutError:
-                for connection in self._connections.get(server, ()):
-                    connection.doubt(began)
-                raise Failed(server.name, "no response in time", maybe_applied=True) from None
         is_brief = not (wait or poll)
         if self._io.has_event_loop and is_brief and method in _batch.FIELDS and len(body) <= _batch.REQUEST_BYTES_MAX:
             try:
@@ -295,7 +279,7 @@ class Network:
         is_usual = not server.may_lead_nowhere
         end = self._io.now() + (CONNECT_TIMEOUT if is_usual else UNPROVEN_CONNECT_TIMEOUT)
         try:
-            tls, headers = self._settings.tls("h2") if self._settings.tls else None, self._settings.headers
+            tls, headers = self._settings.tls, self._settings.headers
             connection = await _connection.connect(
                 self._io, server.endpoint, tls, headers, server.home, min(deadline, end)
             )
@@ -308,14 +292,11 @@ class Network:
             # If only the time of this call was over, others can still have some.
             if deadline >= end or not isinstance(error, TimeoutError):
                 attempt.error = error
-                self._doubt_http1(server)
             raise _not_connected(server.name, error) from None
         else:
             self._cluster.connected(server)
             with self._lock:
                 self._connections.setdefault(server, []).append(connection)
-                if self._io.can_block and server not in self._http1:
-                    self._http1[server] = Http1(self._settings, server.endpoint, server.home)
             return connection
         finally:
             with self._lock:
@@ -343,16 +324,10 @@ class Network:
         connection = exchange.connection
         if isinstance(error, TimeoutError):
             connection.doubt(exchange.began)
-            self._doubt_http1(server)
         connection.end(exchange)
         if not isinstance(error, (OSError, ProtocolError)):
             return error
         return _lost(server.name, exchange, error)
-
-    def _doubt_http1(self, server: Server) -> None:
-        """If the path to the server is broken, a get need not find that out again."""
-        if http1 := self._http1.get(server):
-            http1.close()
 
 
 def _content(server: Server, status: int, response: bytes) -> Any:

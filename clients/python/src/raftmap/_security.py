@@ -7,8 +7,6 @@ import os
 import re
 import ssl
 import tempfile
-from collections.abc import Callable
-from functools import cache
 from pathlib import Path
 
 from ._errors import ConfigurationError
@@ -20,34 +18,27 @@ _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-
 _KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----.+?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)
 
 
-def tls_contexts(ca: Pem, certificate: Pem | None, key: Pem | None) -> Callable[[str], ssl.SSLContext]:
-    """TLS 1.3 with servers whose certificates `ca` signed, by the ALPN name of the protocol. Reads the files now."""
-    trusted, identity = _sections(ca, _CERTIFICATE, "CA certificate").decode(), b""
+def tls_context(ca: Pem, certificate: Pem | None, key: Pem | None) -> ssl.SSLContext:
+    """TLS 1.3 with servers whose certificates `ca` signed."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.minimum_version = ssl.TLSVersion.TLSv1_3
+    # The CA can itself be signed by another one.
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    context.set_alpn_protocols(["h2"])
+    try:
+        context.load_verify_locations(cadata=_sections(ca, _CERTIFICATE, "CA certificate").decode())
+    except ssl.SSLError as error:
+        raise ConfigurationError(f"the CA certificate is invalid: {error}") from error
     if certificate is not None and key is not None:
-        identity = _sections(certificate, _CERTIFICATE, "client certificate") + _sections(key, _KEY, "private key")
+        _load_identity(context, certificate, key)
     elif certificate is not None or key is not None:
         raise ConfigurationError("a client certificate needs its private key, and the other way round")
-
-    @cache
-    def context_for(protocol: str) -> ssl.SSLContext:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.minimum_version = ssl.TLSVersion.TLSv1_3
-        # The CA can itself be signed by another one.
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-        context.set_alpn_protocols([protocol])
-        try:
-            context.load_verify_locations(cadata=trusted)
-        except ssl.SSLError as error:
-            raise ConfigurationError(f"the CA certificate is invalid: {error}") from error
-        if certificate is not None and key is not None:
-            _load_identity(context, identity, certificate, key)
-        return context
-
-    return context_for
+    return context
 
 
-def _load_identity(context: ssl.SSLContext, identity: bytes, certificate: Pem, key: Pem) -> None:
-    """`identity` is the content of the other two, which errors name."""
+def _load_identity(context: ssl.SSLContext, certificate: Pem, key: Pem) -> None:
+    chain = _sections(certificate, _CERTIFICATE, "client certificate")
+    private = _sections(key, _KEY, "private key")
 
     def password() -> str:
         raise ConfigurationError(
@@ -58,7 +49,7 @@ def _load_identity(context: ssl.SSLContext, identity: bytes, certificate: Pem, k
     handle, path = tempfile.mkstemp()
     try:
         os.close(handle)
-        Path(path).write_bytes(identity)
+        Path(path).write_bytes(chain + private)
         context.load_cert_chain(path, password=password)
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import ssl
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TypeVar
@@ -23,8 +23,8 @@ _TRUE, _FALSE = ("y", "yes", "t", "true", "on", "1"), ("n", "no", "f", "false", 
 @dataclass(frozen=True)
 class Settings:
     endpoints: list[Endpoint]
-    #: By the ALPN name of the protocol. `None`: connections are not encrypted.
-    tls: Callable[[str], ssl.SSLContext] | None
+    #: `None`: connections are not encrypted.
+    tls: ssl.SSLContext | None
     #: Sent with each request.
     headers: list[tuple[str, str]]
     timeout: float
@@ -91,15 +91,12 @@ class Configured:
             raise ConfigurationError("a token needs TLS, and so a CA certificate: it would be sent unencrypted")
         self._settings = Settings(
             endpoints=_endpoints.parse_all(endpoints, tls=ca is not None),
-            tls=_security.tls_contexts(ca, certificate, key) if ca is not None else None,
+            tls=_security.tls_context(ca, certificate, key) if ca is not None else None,
             headers=[("authorization", _security.bearer(token))] if token is not None else [],
             timeout=timeout,
             attempt_timeout=attempt_timeout,
             discover=discover,
         )
-        if self._settings.tls:
-            # Invalid certificates are an error now, not in the first call.
-            self._settings.tls("h2")
         self._map = map
         self._start()
 
