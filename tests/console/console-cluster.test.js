@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 import { openBrowser, openPage } from './browser.js';
-import { Cluster, until } from './servers.js';
+import { Cluster, until } from '../../clients/javascript/test/servers.js';
 
 /** What the cards of the servers say, by server: `{ state, Lag, Log, ... }`. */
 const cards = (page) => page.evaluate(() => Object.fromEntries([...document.querySelectorAll('.server')].map((card) => {
@@ -20,7 +20,7 @@ function lasting(cards) {
 
 test('every server shows what the leader knows', async (context) => {
   // Another leader would not know how far a server is that it has never heard.
-  const cluster = await Cluster.start(context, () => ['--client-auth', 'none', '--election-timeout-ms', '5000']);
+  const cluster = await Cluster.start(context, { flags: () => ['--client-auth', 'none', '--election-timeout-ms', '5000'] });
   const browser = await openBrowser(context);
   const pages = await Promise.all([1, 2, 3].map(async (id) => {
     const page = await openPage(browser);
@@ -48,7 +48,7 @@ test('every server shows what the leader knows', async (context) => {
 });
 
 test('the graphs have a past when the page opens', async (context) => {
-  const cluster = await Cluster.start(context, () => ['--client-auth', 'none']);
+  const cluster = await Cluster.start(context, { flags: () => ['--client-auth', 'none'] });
   const leader = await cluster.leader();
   const follower = [1, 2, 3].find((id) => id !== leader);
   const page = await openPage(await openBrowser(context));

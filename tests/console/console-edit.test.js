@@ -4,14 +4,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 import { openBrowser, openPage } from './browser.js';
-import { Cluster, until } from './servers.js';
+import { Cluster, until } from '../../clients/javascript/test/servers.js';
 
 const HOUR_MS = 3_600_000;
 
 const base64 = (text) => Buffer.from(text).toString('base64');
 
 test('the editor of the console', async (context) => {
-  const cluster = await Cluster.start(context, () => ['--client-auth', 'none']);
+  const cluster = await Cluster.start(context, { flags: () => ['--client-auth', 'none'] });
   const browser = await openBrowser(context);
   let page = null;
 

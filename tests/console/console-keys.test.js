@@ -4,11 +4,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 import { assertUsable, openBrowser, openPage } from './browser.js';
-import { Cluster, until } from './servers.js';
+import { Cluster, until } from '../../clients/javascript/test/servers.js';
 
 /** A cluster and a page with its keys. */
 async function openKeys(context, options) {
-  const cluster = await Cluster.start(context, () => ['--client-auth', 'none']);
+  const cluster = await Cluster.start(context, { flags: () => ['--client-auth', 'none'] });
   const page = await openPage(await openBrowser(context), options);
   await page.goto(`https://${cluster.address(1)}/console/#/keys`);
   await shows(page, '#keys-count', 'The map is empty.');

@@ -7,7 +7,7 @@ import { test } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
 
 import { assertUsable, openBrowser, openPage } from './browser.js';
-import { Cluster, until } from './servers.js';
+import { Cluster, until } from '../../clients/javascript/test/servers.js';
 
 const ANN = Buffer.from('ann').toString('base64url');
 
@@ -15,8 +15,8 @@ const tokenOf = (user) => JSON.parse(execFileSync(process.env.RAFTMAP_BIN, ['tok
 
 test('the maps of the console', async (context) => {
   const [admin, clerk] = [tokenOf('app'), tokenOf('clerk')];
-  const cluster = await Cluster.start(context, async (cluster) => {
-    await writeFile(cluster.file('users.toml'), `
+  const flags = async (folder) => {
+    await writeFile(`${folder}/users.toml`, `
 [roles.all]
 read = [""]
 write = [""]
@@ -30,8 +30,9 @@ tokens = ["${admin.hash}"]
 roles = ["carts"]
 tokens = ["${clerk.hash}"]
 `);
-    return ['--client-auth', 'optional', '--users', cluster.file('users.toml')];
-  });
+    return ['--client-auth', 'optional', '--users', `${folder}/users.toml`];
+  };
+  const cluster = await Cluster.start(context, { flags });
   const browser = await openBrowser(context);
   let page = null;
 

@@ -7,7 +7,7 @@ import { connect } from 'node:net';
 import { test } from 'node:test';
 
 import { openBrowser, openPage } from './browser.js';
-import { Cluster, until } from './servers.js';
+import { Cluster, until } from '../../clients/javascript/test/servers.js';
 
 const FILL = "redis.call('del', 'short', 'long', 'events') redis.call('rpush', 'short', 'a', '<b>') "
   + "for n = 1, 3000 do redis.call('lpush', 'long', n) redis.call('xadd', 'events', n .. '-7', 'n', n) end "
@@ -19,7 +19,7 @@ const FILL = "redis.call('del', 'short', 'long', 'events') redis.call('rpush', '
   + "redis.call('set', 'huge', ('h'):rep(5242880)) return 1";
 
 test('keys of Redis show their first items, and keep them when they get an expiry', async (context) => {
-  const cluster = await Cluster.start(context, () => ['--client-auth', 'none', '--redis-listen', '127.0.0.1:0']);
+  const cluster = await Cluster.start(context, { flags: () => ['--client-auth', 'none', '--redis-listen', '127.0.0.1:0'] });
   const { redis } = JSON.parse(await readFile(cluster.file('ready-1'), 'utf8'));
   const ask = async (line) => {
     const socket = connect(Number(redis.split(':')[1]), '127.0.0.1');

@@ -4,10 +4,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 import { openBrowser, openPage } from './browser.js';
-import { Cluster, until } from './servers.js';
+import { Cluster, until } from '../../clients/javascript/test/servers.js';
 
 test('the search of the console', async (context) => {
-  const cluster = await Cluster.start(context, () => ['--client-auth', 'none']);
+  const cluster = await Cluster.start(context, { flags: () => ['--client-auth', 'none'] });
   const browser = await openBrowser(context);
   const home = `https://${cluster.address(1)}/console/`;
   let page = null;

@@ -4,10 +4,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 
 import { assertUsable, openBrowser, openPage } from './browser.js';
-import { Cluster, until } from './servers.js';
+import { Cluster, until } from '../../clients/javascript/test/servers.js';
 
 test('the console of a server', async (context) => {
-  const cluster = await Cluster.start(context, () => ['--client-auth', 'none']);
+  const cluster = await Cluster.start(context, { flags: () => ['--client-auth', 'none'] });
   const browser = await openBrowser(context);
   const page = await openPage(browser);
   /** The server that serves the page. */
@@ -163,7 +163,7 @@ test('the console of a server', async (context) => {
     await page.keyboard.press('1');
     await showsLeader('#headline');
     await shows('#figure-voters', '2 of 3');
-    await cluster.start(old);
+    await cluster.revive(old);
     await page.keyboard.press('3');
     await hasEvent(`Server ${old} is back after`);
     await assertUsable(page);
@@ -178,14 +178,14 @@ test('the console of a server', async (context) => {
     await save();
     await shows('#editor .sheet-state', 'Retrying.');
     await shows('#figure-read', 'failing');
-    await cluster.start(first);
+    await cluster.revive(first);
     await until('it is written', async () => {
       // If it took so long that a person is asked: it is the same write still.
       if (await page.locator('#editor .panel').isVisible()) await save();
       return page.locator('#editor').isHidden();
     });
     assert.equal(await cluster.command('get', 'patient'), 'written once');
-    await cluster.start(second);
+    await cluster.revive(second);
     await page.keyboard.press('3');
     await hasEvent('Linearizable reads fail.');
     await hasEvent('Linearizable reads work again');

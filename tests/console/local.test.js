@@ -6,7 +6,7 @@ import { createInterface } from 'node:readline';
 import { test } from 'node:test';
 
 import { assertUsable, openBrowser, openPage } from './browser.js';
-import { Cluster, until } from './servers.js';
+import { Cluster, until } from '../../clients/javascript/test/servers.js';
 
 const shows = (page, selector, wanted) => until(`${selector} shows ${wanted}`, async () => {
   return (await page.locator(selector).allTextContents()).join().includes(wanted);

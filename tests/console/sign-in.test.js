@@ -6,7 +6,7 @@ import { writeFile } from 'node:fs/promises';
 import { test } from 'node:test';
 
 import { assertUsable, openBrowser, openPage } from './browser.js';
-import { Cluster, until } from './servers.js';
+import { Cluster, until } from '../../clients/javascript/test/servers.js';
 
 const shows = (page, selector, wanted) => until(`${selector} shows ${wanted}`, async () => {
   return (await page.locator(selector).allTextContents()).join().includes(wanted);
@@ -27,10 +27,11 @@ tokens = [${tokens}]
 [users.app]
 roles = ["all"]
 `;
-  const cluster = await Cluster.start(context, async (cluster) => {
-    await writeFile(cluster.file('users.toml'), users(`"${hash}"`));
-    return ['--client-auth', 'optional', '--users', cluster.file('users.toml')];
-  });
+  const flags = async (folder) => {
+    await writeFile(`${folder}/users.toml`, users(`"${hash}"`));
+    return ['--client-auth', 'optional', '--users', `${folder}/users.toml`];
+  };
+  const cluster = await Cluster.start(context, { flags });
   await cluster.command('put', 'shop/lamp', 'brass');
   await cluster.command('put', 'secret', 'x');
   const page = await openPage(await openBrowser(context));
@@ -103,10 +104,11 @@ tokens = ["${bob.hash}"]
 [users.app]
 roles = ["all"]
 `;
-  const cluster = await Cluster.start(context, async (cluster) => {
-    await writeFile(cluster.file('users.toml'), users(`"${ann.hash}"`));
-    return ['--client-auth', 'optional', '--users', cluster.file('users.toml')];
-  });
+  const flags = async (folder) => {
+    await writeFile(`${folder}/users.toml`, users(`"${ann.hash}"`));
+    return ['--client-auth', 'optional', '--users', `${folder}/users.toml`];
+  };
+  const cluster = await Cluster.start(context, { flags });
   await cluster.command('put', 'shop/lamp', 'brass');
   const page = await openPage(await openBrowser(context));
   const signIn = async ({ token }) => {

@@ -6,13 +6,13 @@ import { createInterface } from 'node:readline';
 import { test } from 'node:test';
 
 import { assertUsable, openBrowser, openPage } from './browser.js';
-import { Cluster, until } from './servers.js';
+import { Cluster, until } from '../../clients/javascript/test/servers.js';
 
 /** The website as a process; gives its address. */
 async function startWebsite(context, cluster) {
   const env = {
     ...process.env,
-    RAFTMAP_ENDPOINTS: cluster.endpoints, RAFTMAP_CERTS: cluster.certs, RAFTMAP_AS: 'app', TODO_LISTEN: '127.0.0.1:0',
+    ...cluster.environment, TODO_LISTEN: '127.0.0.1:0',
   };
   const website = spawn(process.env.TODO_BIN, { env, stdio: ['ignore', 'pipe', 'inherit'] });
   context.after(() => website.kill());
@@ -49,25 +49,25 @@ test('every item that the page confirmed is there, whatever happened to the serv
   const killed = await cluster.leader();
   await cluster.kill(killed);
   await add('while the leader was dead');
-  await cluster.start(killed);
+  await cluster.revive(killed);
   await add('after it came back');
 
   const silent = await cluster.leader();
-  cluster.pause(silent);
+  cluster.signal(silent, 'SIGSTOP');
   await add('while the leader was silent');
-  cluster.resume(silent);
+  cluster.signal(silent, 'SIGCONT');
 
   const follower = [1, 2, 3].find((id) => id !== silent);
-  cluster.pause(follower);
+  cluster.signal(follower, 'SIGSTOP');
   await add('while another server was silent');
-  cluster.resume(follower);
+  cluster.signal(follower, 'SIGCONT');
 
   for (const id of [1, 2, 3]) await cluster.kill(id);
   const comeBack = async () => {
     // The website gives up, and says why: the page asks again.
     await page.waitForResponse((answer) => answer.request().method() === 'PUT' && answer.status() === 503);
     await page.locator('#state.waiting').waitFor();
-    for (const id of [1, 2, 3]) await cluster.start(id);
+    for (const id of [1, 2, 3]) await cluster.revive(id);
   };
   await Promise.all([add('while no server ran'), comeBack()]);
 

@@ -1,4 +1,5 @@
 // Clusters of real servers, each in a process of its own, that live as long as a test.
+// The tests of the console and of the Redis and etcd libraries use them, too.
 
 import { execFile, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -8,11 +9,13 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import process from "node:process";
+import { createInterface } from "node:readline";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 
 const PROGRAM = process.env.RAFTMAP_BIN ?? "raftmap";
-const PATIENCE_MS = 60_000;
+/** Longer than any expected event takes. */
+export const PATIENCE_MS = 60_000;
 const run = promisify(execFile);
 
 // What the tests themselves run with would change what the servers do.
@@ -38,7 +41,7 @@ export async function until(what, look) {
 }
 
 // Below the ports that the system gives to connections, apart from those of other tests, and none twice.
-let lastPort = 24_000 + Math.floor(Math.random() * 3000);
+let lastPort = 20_000 + Math.floor(Math.random() * 7000);
 
 /** Ports that nobody listens on. @param {number} count */
 export async function freePorts(count) {
@@ -108,13 +111,23 @@ export class Cluster {
     return this.addresses.map((_, at) => at + 1);
   }
 
+  /** Where a server listens for clients. @param {number} id */
+  address(id) {
+    return this.addresses[id - 1];
+  }
+
+  /** A path in the cluster's temporary folder. @param {string} name */
+  file(name) {
+    return join(this.#folder, name);
+  }
+
   get certs() {
-    return join(this.#folder, "certs");
+    return this.file("certs");
   }
 
   /** @param {number} id */
   #data(id) {
-    return join(this.#folder, `data-${id}`);
+    return this.file(`data-${id}`);
   }
 
   /** The variables by which clients find it. */
@@ -132,7 +145,7 @@ export class Cluster {
 
   /** Replaces an insecure cluster by an empty one, or by one from its backup, at the same addresses. @param {"new" | "restored"} kind */
   async replace(kind) {
-    const backup = join(this.#folder, "backup");
+    const backup = this.file("backup");
     await Promise.all(this.ids.map((id) => this.kill(id)));
     if (kind === "restored") await run(PROGRAM, ["recover", this.#data(1), "--out", backup, "--yes"]);
     const command = kind === "restored" ? ["restore", backup, "--cluster", "js-2"] : ["init", "--cluster", "js"];
@@ -145,10 +158,10 @@ export class Cluster {
 
   /** Starts a server that does not run, and waits until it takes requests. @param {number} id */
   async revive(id) {
-    const ready = join(this.#folder, `ready-${id}`);
+    const ready = this.file(`ready-${id}`);
     await rm(ready, { force: true });
-    const log = openSync(join(this.#folder, `log-${id}`), "a");
-    const place = ["--data", this.#data(id), "--client-listen", this.addresses[id - 1]];
+    const log = openSync(this.file(`log-${id}`), "a");
+    const place = ["--data", this.#data(id), "--client-listen", this.address(id)];
     const life = ["--ready-file", ready, "--stop-with-stdin"];
     const server = spawn(PROGRAM, ["serve", ...place, ...life, ...this.#flags], { env: environment, stdio: ["pipe", log, log] });
     this.#servers.set(id, server);
@@ -174,6 +187,18 @@ export class Cluster {
   async command(...command) {
     const { stdout } = await run(PROGRAM, command, { env: { ...environment, ...this.environment } });
     return stdout;
+  }
+
+  /** Runs `raftmap console` until the test ends, and returns its URL. @param {{ after(end: () => void): void }} context */
+  async console(context) {
+    const env = { ...environment, ...this.environment };
+    const command = spawn(PROGRAM, ["console", "--no-open"], { env, stdio: ["ignore", "pipe", "inherit"] });
+    context.after(() => command.kill());
+    for await (const line of createInterface({ input: command.stdout })) {
+      const [url] = /http:\S+/.exec(line) ?? [];
+      if (url) return url;
+    }
+    throw new Error("raftmap console printed no address");
   }
 
   /** The id of the leader, once there is one. @returns {Promise<number>} */
