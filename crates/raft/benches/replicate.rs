@@ -1,6 +1,6 @@
 //! Measures entries per second through three Raft nodes in one thread. An iteration proposes one batch and runs until
 //! no message is in flight. By then the leader has applied the batch; followers may delay that. Writes count as durable
-//! at once. `bench/cores` compares the same with other Raft libraries.
+//! at once.
 
 use bytes::Bytes;
 use divan::Bencher;
