@@ -61,6 +61,8 @@ mod redis_queues;
 mod redis_scripts;
 mod redis_sizes;
 mod renewals;
+#[path = "../../src/bench/stores/resp.rs"]
+mod resp;
 mod retries;
 mod scans;
 mod slow;

@@ -14,11 +14,12 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
+use crate::resp::{Reply, read_reply};
 use crate::support::{TEST_TIMEOUT, World, soon, until};
 
 pub(crate) const ARGUMENTS: [&str; 2] = ["--redis-listen", "127.0.0.1:0"];
 
-/// A client without retries.
+/// A client without retries. It sends inline commands and returns raw lines, so that tests see the exact protocol.
 pub(crate) struct Redis(BufReader<TcpStream>);
 
 impl Redis {
@@ -63,14 +64,14 @@ impl Redis {
 
     /// The parts of the next message, or of the reply to a subscription.
     async fn message(&mut self) -> Vec<String> {
-        let first = self.line().await.unwrap();
-        let parts: usize = first.strip_prefix('*').unwrap().parse().unwrap();
-        let mut message = Vec::new();
-        for _ in 0..parts {
-            let line = self.line().await.unwrap();
-            message.push(if line.starts_with('$') { self.line().await.unwrap() } else { line });
-        }
-        message
+        let reply = soon("a reply", read_reply(&mut self.0)).await.unwrap();
+        let Ok(Reply::Array(parts)) = reply else { panic!("not a message: {reply:?}") };
+        let text = |part| match part {
+            Reply::Bulk(Some(string)) => String::from_utf8(string).unwrap(),
+            Reply::Integer(number) => format!(":{number}"),
+            other => panic!("not a part of a message: {other:?}"),
+        };
+        parts.into_iter().map(text).collect()
     }
 }
 

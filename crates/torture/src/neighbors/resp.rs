@@ -1,7 +1,11 @@
 //! A Redis connection that reads replies only when asked to.
 
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+#[path = "../../../cli/src/bench/stores/resp.rs"]
+mod reply;
 
+use tokio::io::{AsyncWriteExt, BufReader};
+
+use self::reply::{Reply, read_reply};
 use super::target::{Outcome, Socket, Target, text};
 
 pub struct Resp(BufReader<Box<dyn Socket>>);
@@ -19,22 +23,14 @@ impl Resp {
 
     /// Reads a reply, and returns the size of its strings.
     pub(super) async fn next(&mut self) -> Outcome<usize> {
-        let (mut missing, mut bytes) = (1, 0);
-        while missing > 0 {
-            let mut line = String::new();
-            self.0.read_line(&mut line).await.map_err(text)?;
-            let (kind, rest) = line.trim_end().split_at_checked(1).ok_or("the connection is closed")?;
-            match (kind, rest.parse::<usize>()) {
-                ("-", _) => return Err(rest.to_owned()),
-                ("*", Ok(count)) => missing += count,
-                ("$", Ok(length)) => {
-                    self.0.read_exact(&mut vec![0; length + 2]).await.map_err(text)?;
-                    bytes += length;
-                }
-                _ => {}
-            }
-            missing -= 1;
-        }
-        Ok(bytes)
+        Ok(string_bytes(&read_reply(&mut self.0).await.map_err(text)??))
+    }
+}
+
+fn string_bytes(reply: &Reply) -> usize {
+    match reply {
+        Reply::Bulk(Some(string)) => string.len(),
+        Reply::Array(items) => items.iter().map(string_bytes).sum(),
+        _ => 0,
     }
 }

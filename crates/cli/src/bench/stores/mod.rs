@@ -10,6 +10,7 @@
 mod error;
 mod etcd;
 mod redis;
+mod resp;
 
 pub(super) use etcd::{Etcd, EtcdWatch};
 pub(super) use redis::{Redis, RedisWrite};

@@ -1,14 +1,14 @@
-//! A minimal client for Redis and Valkey (RESP 2). The usual library has about forty dependencies, and a load needs
-//! only a few commands.
+//! Puts and gets on Redis and Valkey. A put counts once the primary and a replica have synced it.
 
 use std::io;
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 use clap::ValueEnum;
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
 use super::error::StoreError;
+use super::resp::{Reply, read_reply};
 
 /// How many primaries and replicas must sync a write, and how long that may take, in milliseconds.
 const PRIMARIES: &[u8] = b"1";
@@ -32,7 +32,7 @@ pub(crate) enum RedisWrite {
 }
 
 impl RedisWrite {
-    fn append(self, out: &mut BytesMut, key: &[u8], value: &[u8]) {
+    fn append(self, out: &mut Vec<u8>, key: &[u8], value: &[u8]) {
         match self {
             Self::Set => command(out, &[b"SET", key, value]),
             Self::SetEx => command(out, &[b"SET", key, value, b"EX", b"3600"]),
@@ -50,18 +50,7 @@ pub(crate) struct Redis {
     server: String,
     write: RedisWrite,
     stream: BufReader<TcpStream>,
-    out: BytesMut,
-}
-
-/// A reply from Redis.
-#[derive(Debug, PartialEq, Eq)]
-enum Reply {
-    Status(String),
-    Integer(i64),
-    /// The reply to WAITAOF: how many primaries and replicas have synced.
-    Integers(i64, i64),
-    /// `None` if the key does not exist.
-    Bulk(Option<Vec<u8>>),
+    out: Vec<u8>,
 }
 
 impl Redis {
@@ -73,7 +62,7 @@ impl Redis {
         let failed = |source| StoreError::Connection { server: server.to_owned(), source };
         let stream = TcpStream::connect(server).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
-        Ok(Self { server: server.to_owned(), write, stream: BufReader::new(stream), out: BytesMut::new() })
+        Ok(Self { server: server.to_owned(), write, stream: BufReader::new(stream), out: Vec::new() })
     }
 
     /// Sets `key` to `value`, and waits until the primary and a replica have synced it.
@@ -125,10 +114,14 @@ impl Redis {
         }
         let (_waited, synced) = (self.reply().await?, self.reply().await?);
         match (set.map_err(StoreError::Redis)?, synced.map_err(StoreError::WaitAof)?) {
-            (set, Reply::Integers(1.., 1..)) if is_ok(&set) => Ok(()),
-            (set, Reply::Integers(..)) if is_ok(&set) => {
-                Err(StoreError::Redis("no replica has synced the write in time".to_owned()))
-            }
+            (set, Reply::Array(synced)) if is_ok(&set) => match synced[..] {
+                // How many primaries and replicas have synced.
+                [Reply::Integer(1..), Reply::Integer(1..)] => Ok(()),
+                [Reply::Integer(_), Reply::Integer(_)] => {
+                    Err(StoreError::Redis("no replica has synced the write in time".to_owned()))
+                }
+                _ => Err(unexpected(&synced)),
+            },
             other => Err(unexpected(&other)),
         }
     }
@@ -194,55 +187,9 @@ fn unexpected(answer: &impl std::fmt::Debug) -> StoreError {
 }
 
 /// Appends a command, which is an array of byte strings.
-fn command(out: &mut BytesMut, words: &[&[u8]]) {
-    out.extend_from_slice(format!("*{}\r\n", words.len()).as_bytes());
-    for word in words {
-        out.extend_from_slice(format!("${}\r\n", word.len()).as_bytes());
-        out.extend_from_slice(word);
-        out.extend_from_slice(b"\r\n");
-    }
-}
-
-async fn read_reply(stream: &mut (impl AsyncBufReadExt + Unpin)) -> io::Result<Result<Reply, String>> {
-    let line = read_line(stream).await?;
-    let malformed = || not_a_response(&line);
-    let (kind, rest) = line.split_at_checked(1).ok_or_else(malformed)?;
-    Ok(Ok(match kind {
-        "+" => Reply::Status(rest.to_owned()),
-        "-" => return Ok(Err(rest.to_owned())),
-        ":" => Reply::Integer(rest.parse().map_err(|_| malformed())?),
-        "*" if rest == "2" => Reply::Integers(read_integer(stream).await?, read_integer(stream).await?),
-        "$" if rest == "-1" => Reply::Bulk(None),
-        "$" => {
-            let length: u32 = rest.parse().map_err(|_| malformed())?;
-            let mut value = Vec::new();
-            stream.take(u64::from(length) + 2).read_to_end(&mut value).await?;
-            value.truncate(length as usize);
-            Reply::Bulk(Some(value))
-        }
-        _ => return Err(malformed()),
-    }))
-}
-
-async fn read_integer(stream: &mut (impl AsyncBufReadExt + Unpin)) -> io::Result<i64> {
-    let line = read_line(stream).await?;
-    let integer = line.strip_prefix(':').and_then(|integer| integer.parse().ok());
-    integer.ok_or_else(|| not_a_response(&line))
-}
-
-/// Reads a line without its line break.
-async fn read_line(stream: &mut (impl AsyncBufReadExt + Unpin)) -> io::Result<String> {
-    let mut line = String::new();
-    stream.read_line(&mut line).await?;
-    if !line.ends_with("\r\n") {
-        return Err(not_a_response(&line));
-    }
-    line.truncate(line.len() - 2);
-    Ok(line)
-}
-
-fn not_a_response(line: &str) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("{line:?} is not a Redis response"))
+fn command(out: &mut Vec<u8>, words: &[&[u8]]) {
+    let bytes = words.iter().map(|word| word.len()).sum();
+    redis::Cmd::with_capacity(words.len(), bytes).arg(words).write_packed_command(out);
 }
 
 #[cfg(test)]
@@ -257,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_command_is_an_array_of_byte_strings() {
-        let mut out = BytesMut::new();
+        let mut out = Vec::new();
         command(&mut out, &[b"SET", b"k", b"a\r\nb"]);
         assert_eq!(&out[..], b"*3\r\n$3\r\nSET\r\n$1\r\nk\r\n$4\r\na\r\nb\r\n");
     }
@@ -266,7 +213,10 @@ mod tests {
     async fn replies_of_each_kind_are_parsed() {
         assert_eq!(read(b"+OK\r\n").await.unwrap(), Ok(Reply::Status("OK".to_owned())));
         assert_eq!(read(b":-7\r\n").await.unwrap(), Ok(Reply::Integer(-7)));
-        assert_eq!(read(b"*2\r\n:1\r\n:0\r\n").await.unwrap(), Ok(Reply::Integers(1, 0)));
+        assert_eq!(
+            read(b"*2\r\n:1\r\n:0\r\n").await.unwrap(),
+            Ok(Reply::Array(vec![Reply::Integer(1), Reply::Integer(0)]))
+        );
         assert_eq!(read(b"$-1\r\n").await.unwrap(), Ok(Reply::Bulk(None)));
         assert_eq!(read(b"$4\r\na\r\nb\r\n").await.unwrap(), Ok(Reply::Bulk(Some(b"a\r\nb".to_vec()))));
         assert_eq!(read(b"-READONLY no\r\n").await.unwrap(), Err("READONLY no".to_owned()));
