@@ -4,19 +4,20 @@ use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Command, Stdio};
 use std::time::Duration;
 
 use raftmap_raft::NodeId;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 
 use crate::etcd_client::EtcdClient;
+use crate::process::Process;
 use crate::rescue::shell;
-use crate::support::{OneServer, TEST_TIMEOUT, raftmap, redis_set, run, wait_exit, wait_until, write};
+use crate::support::{OneServer, TEST_TIMEOUT, raftmap, redis_set, run, wait_until, write};
 
 /// A command that runs until it is stopped, and its output.
 struct Running {
-    child: Child,
+    process: Process,
     out: BufReader<ChildStdout>,
 }
 
@@ -24,7 +25,7 @@ impl Running {
     fn start(mut command: Command) -> Self {
         let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).spawn().unwrap();
         let out = BufReader::new(child.stdout.take().unwrap());
-        Self { child, out }
+        Self { process: Process::new(child), out }
     }
 
     /// The rest of the next line that contains `start`.
@@ -44,15 +45,7 @@ impl Running {
     }
 
     fn stop_with(mut self, signal: Signal) {
-        kill_process(Pid::from_child(&self.child), signal).unwrap();
-        assert_eq!(wait_exit(&mut self.child).code(), Some(0), "{signal:?}");
-    }
-}
-
-impl Drop for Running {
-    fn drop(&mut self) {
-        let _ended = self.child.kill();
-        let _status = self.child.wait();
+        self.process.stop_with(signal);
     }
 }
 
@@ -171,7 +164,7 @@ fn dev_raises_its_limit_of_open_files_and_keeps_some_for_its_data() {
         };
         let writers: Vec<_> = (0..CLIENTS).map_while(writer).collect();
         assert_eq!(writers.len(), served, "ulimit {limit}");
-        let files = fs::read_dir(format!("/proc/{}/fd", dev.child.id())).unwrap().count();
+        let files = fs::read_dir(format!("/proc/{}/fd", dev.process.child.id())).unwrap().count();
         assert!(files < served + 128, "{files} open files");
         drop(writers);
         dev.interrupt();

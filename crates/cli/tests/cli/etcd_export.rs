@@ -5,13 +5,14 @@ use std::io::{self, Read};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::thread;
 
 use raftmap::local_cluster::free_loopback_addresses;
 use raftmap_state::versioned::REVISION_GAP;
 
 use crate::etcd_client::{EtcdClient, server_with_etcd_port};
+use crate::process::{Process, until};
 use crate::support::{Ended, OneServer, is_installed, program, run, wait_until};
 
 const FILE: &str = "snapshot.db";
@@ -33,12 +34,8 @@ fn export_with_interference(server: &OneServer, source: &EtcdClient, interfere: 
     proxy.set_nonblocking(true).unwrap();
     let mut command = export(server, &proxy.local_addr().unwrap().to_string());
     let exporting = thread::spawn(move || run(command.args(["--json", "--force"])));
-    let mut accepted = None;
-    wait_until("the export connects", || {
-        accepted = proxy.accept().ok();
-        accepted.is_some()
-    });
-    let (client, port) = (accepted.unwrap().0, TcpStream::connect(&source.address).unwrap());
+    let (client, _) = until("the export connects", || proxy.accept().ok());
+    let port = TcpStream::connect(&source.address).unwrap();
     let forward = |from: &TcpStream, to: &TcpStream| {
         let (mut from, mut to) = (from.try_clone().unwrap(), to.try_clone().unwrap());
         thread::spawn(move || io::copy(&mut from, &mut to));
@@ -52,7 +49,7 @@ fn export_with_interference(server: &OneServer, source: &EtcdClient, interfere: 
 
 /// A real etcd, which is stopped on drop.
 struct RealEtcd {
-    process: Child,
+    process: Process,
     address: String,
 }
 
@@ -74,9 +71,10 @@ impl RealEtcd {
         let mut etcd = program("etcd");
         etcd.args(member).args(["--listen-peer-urls", &peer]).current_dir(folder).stderr(Stdio::null());
         etcd.args(["--listen-client-urls", &client, "--advertise-client-urls", &client]);
-        let mut etcd = Self { process: etcd.spawn().unwrap(), address: addresses[0].to_string() };
+        let mut etcd =
+            Self { process: Process::new(etcd.spawn().unwrap()), address: addresses[0].to_string() };
         wait_until("etcd is healthy", || {
-            assert_eq!(etcd.process.try_wait().unwrap(), None, "etcd has exited");
+            assert_eq!(etcd.process.child.try_wait().unwrap(), None, "etcd has exited");
             TcpStream::connect(&etcd.address).is_ok() && etcd.etcdctl("endpoint health").code == Some(0)
         });
         etcd
@@ -85,12 +83,6 @@ impl RealEtcd {
     /// Runs a command whose arguments contain no spaces.
     fn etcdctl(&self, line: &str) -> Ended {
         run(program("etcdctl").args(["--endpoints", &self.address]).args(line.split(' ')))
-    }
-}
-
-impl Drop for RealEtcd {
-    fn drop(&mut self) {
-        let _exited = self.process.kill().and_then(|()| self.process.wait());
     }
 }
 

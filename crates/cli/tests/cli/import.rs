@@ -6,12 +6,13 @@ use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
 use raftmap::node;
 
 use crate::gate::Gate;
+use crate::process::Process;
 use crate::support::{OneServer, SERVER, TEST_TIMEOUT, raftmap, run, run_with, wait_until, write};
 
 /// The number of keys in the large file. Each occurs three times, with three values, in three different orders.
@@ -291,7 +292,7 @@ fn an_import_starts_again_with_a_corrected_file() {
 }
 
 /// A Redis server on a socket, which is stopped on drop.
-pub(crate) struct RealRedis(Child, pub(crate) PathBuf);
+pub(crate) struct RealRedis(#[expect(dead_code, reason = "kept for its drop")] Process, pub(crate) PathBuf);
 
 impl RealRedis {
     pub(crate) fn start(folder: &Path) -> Self {
@@ -303,7 +304,7 @@ impl RealRedis {
             command.arg0("redis-server").args(["--port", "0", "--save", "", "--dir"]).arg(folder);
             command.arg("--unixsocket").arg(&socket).stdout(Stdio::null()).spawn().ok()
         });
-        let program = program.expect("redis-server must be on the PATH");
+        let program = Process::new(program.expect("redis-server must be on the PATH"));
         wait_until("Redis listens", || socket.exists());
         Self(program, socket)
     }
@@ -312,13 +313,6 @@ impl RealRedis {
         let mut command = Command::new("redis-cli");
         let replies = run_with(command.arg("-s").arg(&self.1), commands.as_bytes()).text();
         assert!(!replies.contains("ERR"), "{replies}");
-    }
-}
-
-impl Drop for RealRedis {
-    fn drop(&mut self) {
-        self.0.kill().unwrap();
-        self.0.wait().unwrap();
     }
 }
 

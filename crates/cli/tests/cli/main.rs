@@ -29,6 +29,8 @@ mod maps;
 mod member;
 mod names;
 mod out;
+#[path = "../common/process.rs"]
+mod process;
 mod rescue;
 mod screen;
 mod serve;

@@ -8,7 +8,7 @@ use std::process::{Command, Stdio};
 use raftmap::local_cluster::free_loopback_addresses;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::serve::Serving;
+use crate::process::Process;
 use crate::support::{raftmap, run, wait_exit, wait_until, write};
 
 /// A name server that never responds.
@@ -73,8 +73,8 @@ fn a_server_starts_and_stops_in_time() {
     run(init.arg("--data").arg(&data)).text();
     let mut serve = raftmap();
     serve.args(["serve", "--insecure", "--data"]).arg(&data).arg("--ready-file").arg(&ready);
-    let mut serving = Serving(with_name_server(SERVER, folder.path(), &serve).spawn().unwrap());
+    let mut serving = Process::new(with_name_server(SERVER, folder.path(), &serve).spawn().unwrap());
     wait_until("the server runs", || ready.exists());
-    kill_process(Pid::from_child(&serving.0), Signal::TERM).unwrap();
-    assert!(wait_exit(&mut serving.0).success());
+    kill_process(Pid::from_child(&serving.child), Signal::TERM).unwrap();
+    assert!(wait_exit(&mut serving.child).success());
 }

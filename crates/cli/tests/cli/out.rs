@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use raftmap::local_cluster::free_loopback_addresses;
 use rustix::process::{Pid, Signal, kill_process};
 
-use crate::serve::Serving;
+use crate::process::Process;
 use crate::support::{OneServer, raftmap, run, wait_exit};
 
 /// Runs `command` with `--out LINK`, where `LINK` is a symlink to `/dev/stdout`, and standard output is a non-empty
@@ -59,16 +59,16 @@ fn a_server_reports_readiness_to_a_pipe_and_stops_even_if_it_is_not_read() {
     for is_read in [true, false] {
         let mut command = raftmap();
         command.args(["serve", "--insecure", "--data"]).arg(&data).arg("--ready-file").arg(&pipe);
-        let mut serving = Serving(command.stderr(Stdio::null()).spawn().unwrap());
+        let mut serving = Process::new(command.stderr(Stdio::null()).spawn().unwrap());
         if is_read {
             let printed: serde_json::Value =
                 serde_json::from_str(&fs::read_to_string(&pipe).unwrap()).unwrap();
-            assert_eq!(printed["pid"], serving.0.id());
+            assert_eq!(printed["pid"], serving.child.id());
         } else {
             let get = ["get", "nothing", "--insecure", "--endpoints", &clients.to_string()];
             assert_eq!(run(raftmap().args(get)).code, Some(4), "the server must respond");
         }
-        kill_process(Pid::from_child(&serving.0), Signal::TERM).unwrap();
-        assert!(wait_exit(&mut serving.0).success());
+        kill_process(Pid::from_child(&serving.child), Signal::TERM).unwrap();
+        assert!(wait_exit(&mut serving.child).success());
     }
 }

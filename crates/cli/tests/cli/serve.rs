@@ -4,31 +4,19 @@ use std::io::{Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use raftmap::local_cluster::free_loopback_addresses;
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::process::Process;
 use crate::support::{OneServer, SERVER, full_pipe, raftmap, run, wait_exit, wait_until, write};
 
-/// A process that is killed on drop.
-pub(crate) struct Serving(pub(crate) Child);
-
-impl Drop for Serving {
-    fn drop(&mut self) {
-        let _gone = self.0.kill();
-        let _gone = self.0.wait();
-    }
-}
-
 /// Starts `command`, and waits until it is ready.
-fn serve(command: &mut Command, ready: &Path) -> Serving {
+fn serve(command: &mut Command, ready: &Path) -> Process {
     let child = command.arg("--ready-file").arg(ready).stderr(Stdio::piped()).spawn();
-    let mut serving = Serving(child.unwrap());
-    wait_until("the server is ready", || {
-        assert!(serving.0.try_wait().unwrap().is_none(), "the server has exited");
-        ready.exists()
-    });
+    let mut serving = Process::new(child.unwrap());
+    serving.wait_for_ready_file(ready);
     serving
 }
 
@@ -61,11 +49,9 @@ fn the_steps_of_the_help_text_lead_to_a_running_server() {
     run(&mut command(&format!("put greeting hello {client}"))).text();
     assert_eq!(run(&mut command(&format!("get greeting {client}"))).text(), "hello");
 
-    let pid = Pid::from_child(&serving.0);
-    kill_process(pid, Signal::TERM).unwrap();
-    assert!(wait_exit(&mut serving.0).success());
+    serving.stop_with(Signal::TERM);
     let mut printed = String::new();
-    serving.0.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
+    serving.child.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
     for part in ["ready: accepting requests", "shutting down", "SIGTERM"] {
         assert!(printed.contains(part), "{part}: {printed}");
     }
@@ -145,10 +131,9 @@ fn insecure_servers_warn_and_answer_insecure_clients() {
     let mut command = raftmap();
     command.args(["get", "key", "--endpoints", &address]).env("RAFTMAP_INSECURE", "1");
     assert_eq!(run(&mut command).text(), "value");
-    kill_process(Pid::from_child(&serving.0), Signal::INT).unwrap();
-    assert!(wait_exit(&mut serving.0).success());
+    serving.stop_with(Signal::INT);
     let mut printed = String::new();
-    serving.0.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
+    serving.child.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
     assert!(printed.contains("WARN") && printed.contains("--insecure: no TLS"), "{printed}");
 }
 
@@ -219,10 +204,9 @@ fn log_metrics_and_status_report_expiring_certificates() {
         command.args(["status", "--endpoints", ready["client"].as_str().unwrap(), "--certs"]).arg(&certs);
         String::from_utf8(run(&mut command).out).unwrap().contains("certificate expires in 23h")
     });
-    kill_process(Pid::from_child(&serving.0), Signal::TERM).unwrap();
-    assert!(wait_exit(&mut serving.0).success());
+    serving.stop_with(Signal::TERM);
     let mut printed = String::new();
-    serving.0.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
+    serving.child.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
     assert!(printed.contains("a certificate expires soon"), "{printed}");
 }
 
@@ -284,8 +268,8 @@ fn a_server_raises_its_limit_of_open_files_and_allows_no_more_clients_than_fit()
         command.arg("--certs").arg(one.cluster.certs_dir());
         serve(&mut command, &one.folder.path().join(ready))
     };
-    let soft = |serving: &Serving| {
-        let limits = std::fs::read_to_string(format!("/proc/{}/limits", serving.0.id())).unwrap();
+    let soft = |serving: &Process| {
+        let limits = std::fs::read_to_string(format!("/proc/{}/limits", serving.child.id())).unwrap();
         let line = limits.lines().find(|line| line.starts_with("Max open files")).unwrap();
         line.split_whitespace().nth(3).unwrap().parse::<u64>().unwrap()
     };
@@ -295,10 +279,9 @@ fn a_server_raises_its_limit_of_open_files_and_allows_no_more_clients_than_fit()
 
     let mut serving = limited("ulimit -n 512", "ready-2");
     assert_eq!(soft(&serving), 512);
-    kill_process(Pid::from_child(&serving.0), Signal::TERM).unwrap();
-    assert!(wait_exit(&mut serving.0).success());
+    serving.stop_with(Signal::TERM);
     let mut printed = String::new();
-    serving.0.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
+    serving.child.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
     assert!(printed.contains("fewer clients can connect") && printed.contains("possible=128"), "{printed}");
 }
 
@@ -310,8 +293,8 @@ fn servers_stop_with_the_program_that_started_them() {
     command.args(["serve", "--stop-with-stdin", "--data"]).arg(one.cluster.data_dir(SERVER));
     command.arg("--certs").arg(one.cluster.certs_dir());
     let mut serving = serve(command.stdin(Stdio::piped()), &one.folder.path().join("ready"));
-    drop(serving.0.stdin.take());
-    assert!(wait_exit(&mut serving.0).success());
+    drop(serving.child.stdin.take());
+    assert!(wait_exit(&mut serving.child).success());
 }
 
 #[test]
@@ -325,9 +308,8 @@ fn a_server_whose_log_is_not_read_works_and_stops() {
     let (_unread, full) = full_pipe();
     let mut command = raftmap();
     command.args(["serve", "--insecure", "--log", "debug", "--data"]).arg(&data);
-    let mut serving = Serving(command.stderr(full).spawn().unwrap());
+    let mut serving = Process::new(command.stderr(full).spawn().unwrap());
     let put = ["put", "k", "v", "--insecure", "--endpoints", &clients.to_string()];
     run(raftmap().args(put)).text();
-    kill_process(Pid::from_child(&serving.0), Signal::TERM).unwrap();
-    assert!(wait_exit(&mut serving.0).success());
+    serving.stop_with(Signal::TERM);
 }

@@ -3,13 +3,14 @@
 use std::ffi::OsStr;
 use std::io::{self, PipeReader, PipeWriter, Write};
 use std::path::Path;
-use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::process::{Command, Output, Stdio};
 
 use raftmap::local_cluster::{LocalCluster, LocalPlan};
 use raftmap_raft::NodeId;
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use tempfile::TempDir;
+
+pub(crate) use crate::process::{TEST_TIMEOUT, wait_exit, wait_until};
 
 /// The program, without environment variables that could affect it.
 pub(crate) fn raftmap() -> Command {
@@ -80,33 +81,6 @@ pub(crate) fn run_with(command: &mut Command, input: &[u8]) -> Ended {
         command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
     child.stdin.take().unwrap().write_all(input).unwrap();
     Ended::new(child.wait_with_output().unwrap())
-}
-
-/// Longer than any expected event takes.
-pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Waits until the condition holds. `what` describes it.
-#[track_caller]
-pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    let deadline = Instant::now() + TEST_TIMEOUT;
-    let mut began = Instant::now();
-    while !condition() {
-        assert!(Instant::now() < deadline, "timed out after {TEST_TIMEOUT:?} waiting for: {what}");
-        // A costly condition must leave the cores to what it waits for.
-        std::thread::sleep((3 * began.elapsed()).clamp(Duration::from_millis(5), Duration::from_millis(200)));
-        began = Instant::now();
-    }
-}
-
-/// Waits until a process exits, and returns its status.
-#[track_caller]
-pub(crate) fn wait_exit(child: &mut Child) -> ExitStatus {
-    let mut status = None;
-    wait_until("the process has exited", || {
-        status = child.try_wait().unwrap();
-        status.is_some()
-    });
-    status.unwrap()
 }
 
 /// Writes a key with a Redis library.

@@ -1,7 +1,7 @@
 //! A client stays with its cluster. The servers run without TLS and with equal names, so only their identities differ.
 
 use std::path::Path;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::time::Duration;
 
 use raftmap::local_cluster::free_loopback_addresses;
@@ -9,13 +9,14 @@ use raftmap::survey;
 use raftmap_client::{Client, HttpConnection, Operation, Security};
 
 use crate::backups::{raftmap, run, temp_file};
+use crate::process::Process;
 use crate::support::load::{must_get, must_put};
 use crate::support::until;
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 struct Server {
-    process: Child,
+    process: Process,
     folder: tempfile::TempDir,
 }
 
@@ -31,7 +32,8 @@ impl Server {
         serve
             .args(["serve", "--insecure", "--stop-with-stdin", "--client-listen", listen, "--data"])
             .arg(data);
-        Self { process: serve.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap(), folder }
+        let child = serve.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+        Self { process: Process::new(child), folder }
     }
 
     /// A cluster of one that listens at one address and may advertise another, as behind a forwarded port.
@@ -42,15 +44,10 @@ impl Server {
 
     /// Stops the server, and makes a backup of its data.
     async fn save(&mut self, file: &Path) {
-        self.kill();
+        self.process.kill();
         let mut command = raftmap();
         command.args(["recover", "--yes", "--out"]).arg(file).arg(self.folder.path().join("data"));
         run(command, 0).await;
-    }
-
-    fn kill(&mut self) {
-        self.process.kill().unwrap();
-        self.process.wait().unwrap();
     }
 
     async fn three(listen: &[String; 3]) -> Vec<Self> {
@@ -58,12 +55,6 @@ impl Server {
         let members: Vec<_> = peers.map(|((id, peer), client)| format!("{id}={peer},{client}")).collect();
         let servers = ["1", "2", "3"].into_iter().zip(listen);
         futures::future::join_all(servers.map(|(id, listen)| Self::start(NEW, id, &members, listen))).await
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.kill();
     }
 }
 
@@ -135,7 +126,7 @@ async fn in_a_restored_or_new_cluster_calls_continue_mirrors_start_again_and_loc
         match round {
             0 => server.save(&first).await,
             2 => server.save(&second).await,
-            _ => server.kill(),
+            _ => server.process.kill(),
         }
         server = Server::alone(setup, &address, &address).await;
 

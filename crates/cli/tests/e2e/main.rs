@@ -49,6 +49,8 @@ mod neighbors;
 mod partitions;
 mod plain_http;
 mod ports;
+#[path = "../common/process.rs"]
+mod process;
 mod redis;
 mod redis_access;
 mod redis_databases;

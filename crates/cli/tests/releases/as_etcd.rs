@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
@@ -10,10 +11,12 @@ use std::{env, fs};
 
 use raftmap::local_cluster::free_loopback_addresses;
 use raftmap_state::LEVEL;
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::support::{Gateway, POLL, Server, decode, encode, number, sha256, take_turn, until};
+use crate::process::{Process, until};
+use crate::support::{Gateway, POLL, decode, encode, number, sha256, take_turn};
 use crate::{CURRENT, RELEASES, command};
 
 const PASSWORD: &str = "example";
@@ -25,7 +28,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    fn spawn(&self, index: usize, program: &str) -> Server {
+    fn spawn(&self, index: usize, program: &str) -> Process {
         let (nth, client, peer, [m1, m2, m3]) =
             (index + 1, self.clients[index], self.peers[index], self.peers);
         let flags = format!(
@@ -35,7 +38,8 @@ impl Cluster {
              --initial-cluster m1=http://{m1},m2=http://{m2},m3=http://{m3}"
         );
         let folder = self.folder.path();
-        Server::spawn(command(program, folder).args(flags.split(' ')), folder.join(format!("log-m{nth}")))
+        let log = folder.join(format!("log-m{nth}"));
+        Process::appending_to_log(command(program, folder).args(flags.split(' ')).stdin(Stdio::null()), log)
     }
 }
 
@@ -213,7 +217,7 @@ fn three_members_are_upgraded_one_at_a_time_under_load() {
     let mut restart = |index: usize, program: &str| {
         wait_for_writes(&writers);
         writers[index].progress.phase.fetch_add(1, SeqCst);
-        servers[index].stop();
+        servers[index].stop_with(Signal::TERM);
         servers[index] = cluster.spawn(index, program);
         Gateway::when_ready(cluster.clients[index]);
         writers[index].progress.phase.fetch_add(1, SeqCst);

@@ -4,7 +4,8 @@ use std::net::SocketAddr;
 
 use serde_json::{Value, json};
 
-use crate::support::{Gateway, TIMEOUT, encode, number, sha256, until};
+use crate::process::{TEST_TIMEOUT, until};
+use crate::support::{Gateway, encode, number, sha256};
 
 /// Whether etcd clients can read old revisions. A restore drops them.
 #[derive(Clone, Copy, PartialEq)]
@@ -19,8 +20,8 @@ impl Redis {
     fn when_ready(address: SocketAddr, database: u8) -> Self {
         let client = redis::Client::open(format!("redis://{address}/{database}")).unwrap();
         until("a ready Redis port", || {
-            let mut connection = client.get_connection_with_timeout(TIMEOUT).ok()?;
-            connection.set_read_timeout(Some(TIMEOUT)).unwrap();
+            let mut connection = client.get_connection_with_timeout(TEST_TIMEOUT).ok()?;
+            connection.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
             redis::cmd("PING").exec(&mut connection).ok().map(|()| Self(connection))
         })
     }

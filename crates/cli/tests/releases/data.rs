@@ -4,19 +4,21 @@ use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Stdio;
 
 use raftmap::local_cluster::free_loopback_addresses;
 use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::contents::History;
-use crate::support::{Server, take_turn};
+use crate::process::Process;
+use crate::support::take_turn;
 use crate::{RELEASES, Release, contents, raftmap, run};
 
 /// The release's data: the data directories of servers 1, 3 and 4, their certificates, a backup, and an export.
 pub(crate) struct Sample {
     release: Release,
-    servers: Vec<Server>,
+    servers: Vec<Process>,
     folder: TempDir,
     /// The Redis port and the etcd port of the last server.
     ports: Vec<SocketAddr>,
@@ -54,7 +56,7 @@ impl Sample {
             "--etcd-listen",
             &self.ports[1].to_string(),
         ]);
-        self.servers.push(Server::spawn(&mut serve, log));
+        self.servers.push(Process::appending_to_log(serve.stdin(Stdio::null()), log));
     }
 
     /// Checks that the servers at `endpoints` have the maps that the release exported.

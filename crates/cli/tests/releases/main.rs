@@ -5,6 +5,8 @@
 mod as_etcd;
 mod contents;
 mod data;
+#[path = "../common/process.rs"]
+mod process;
 mod programs;
 mod support;
 

@@ -1,32 +1,17 @@
-//! Server processes, and a client of etcd's JSON gateway.
+//! The lock on the samples' addresses, and a client of etcd's JSON gateway.
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::{BASE64, HEXLOWER};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
-pub(crate) const POLL: Duration = Duration::from_millis(10);
+use crate::process::{TEST_TIMEOUT, until};
 
-#[track_caller]
-pub(crate) fn until<T>(what: &str, mut probe: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        if let Some(found) = probe() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "waited {TIMEOUT:?} for {what}");
-        thread::sleep(POLL);
-    }
-}
+pub(crate) const POLL: Duration = Duration::from_millis(10);
 
 /// The samples have fixed addresses, so only one runs at a time: that of the test with this lock.
 pub(crate) fn take_turn() -> File {
@@ -52,34 +37,6 @@ pub(crate) fn number(text: &Value) -> u64 {
     text.as_str().unwrap().parse().unwrap()
 }
 
-/// It is killed on drop, and prints its log if the test has failed.
-pub(crate) struct Server {
-    process: Child,
-    log: PathBuf,
-}
-
-impl Server {
-    pub(crate) fn spawn(command: &mut Command, log: PathBuf) -> Self {
-        let file = File::options().create(true).append(true).open(&log).unwrap();
-        Self { process: command.stdin(Stdio::null()).stderr(file).spawn().unwrap(), log }
-    }
-
-    pub(crate) fn stop(&mut self) {
-        kill_process(Pid::from_child(&self.process), Signal::TERM).unwrap();
-        let status = until("a server's exit", || self.process.try_wait().unwrap());
-        assert!(status.success(), "{status}");
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        let _exited = self.process.kill().and_then(|()| self.process.wait());
-        if thread::panicking() {
-            println!("--- {}\n{}", self.log.display(), fs::read_to_string(&self.log).unwrap_or_default());
-        }
-    }
-}
-
 /// A client of one server, without retries.
 #[derive(Clone)]
 pub(crate) struct Gateway {
@@ -99,7 +56,7 @@ impl Gateway {
         let (Self { address, token }, length) = (self, body.len());
         let headers = format!("host: {address}\r\nauthorization: {token}\r\ncontent-length: {length}");
         let (mut stream, mut response) = (TcpStream::connect(address)?, String::new());
-        stream.set_read_timeout(Some(TIMEOUT))?;
+        stream.set_read_timeout(Some(TEST_TIMEOUT))?;
         stream.write_all(format!("{method_and_path} HTTP/1.0\r\n{headers}\r\n\r\n{body}").as_bytes())?;
         stream.read_to_string(&mut response)?;
         match response.split_once("\r\n\r\n") {

@@ -1,17 +1,18 @@
 //! A server of either command, with an etcd port and without TLS.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use raftmap::local_cluster::free_loopback_addresses;
 use tempfile::TempDir;
 
 use crate::etcd_client::EtcdClient;
-use crate::support::{Ended, TEST_TIMEOUT, program, run, wait_exit, wait_until};
+use crate::process::{Process, until};
+use crate::support::{Ended, TEST_TIMEOUT, program, run, wait_until};
 
 const RAFTMAP: &str = env!("CARGO_BIN_EXE_raftmap");
 
@@ -24,13 +25,14 @@ pub(super) enum Kind {
 /// It is killed on drop.
 pub(super) struct Server {
     kind: Kind,
+    /// It must be dropped before its folder.
+    process: Option<Process>,
     folder: TempDir,
     client: SocketAddr,
     pub(super) peer: SocketAddr,
     pub(super) etcd: SocketAddr,
     /// The arguments, by the names of their flags.
     flags: BTreeMap<String, String>,
-    process: Option<Child>,
 }
 
 impl Server {
@@ -110,22 +112,18 @@ impl Server {
 
     /// Starts the process, and waits until its ports are open.
     pub(super) fn spawn(&mut self, mut command: Command) {
-        let (log, ready) = (File::create(self.path("log")).unwrap(), self.path("ready"));
+        let ready = self.path("ready");
         let _absent = fs::remove_file(&ready);
-        command.current_dir(self.folder.path()).stdin(Stdio::piped()).stderr(log);
-        let process = self.process.insert(command.spawn().unwrap());
-        wait_until("the ready file exists", || {
-            assert_eq!(process.try_wait().unwrap(), None);
-            ready.exists()
-        });
+        command.current_dir(self.folder.path()).stdin(Stdio::piped());
+        let process = Process::with_log(&mut command, self.path("log"));
+        self.process.insert(process).wait_for_ready_file(&ready);
     }
 
     /// The error of a start that must fail with `code`.
     #[track_caller]
     pub(super) fn start_error(&mut self, code: i32) -> String {
-        let log = File::create(self.path("log")).unwrap();
-        let process = self.command().stdin(Stdio::piped()).stderr(log).spawn().unwrap();
-        assert_eq!(wait_exit(self.process.insert(process)).code(), Some(code));
+        let mut process = Process::with_log(self.command().stdin(Stdio::piped()), self.path("log"));
+        assert_eq!(process.exit_code(), Some(code));
         self.process = None;
         self.log().lines().find(|line| line.starts_with("raftmap: ")).unwrap().to_owned()
     }
@@ -145,16 +143,14 @@ impl Server {
 
     pub(super) fn stop(&mut self) {
         if let Some(process) = &mut self.process {
-            drop(process.stdin.take());
-            assert_eq!(wait_exit(process).code(), Some(0));
+            drop(process.child.stdin.take());
+            assert_eq!(process.exit_code(), Some(0));
         }
         self.process = None;
     }
 
     pub(super) fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            let _exited = process.kill().and_then(|()| process.wait());
-        }
+        self.process = None;
     }
 
     /// What it has logged since its last start.
@@ -167,8 +163,7 @@ impl Server {
     pub(super) fn logged(&self, text: &str) -> String {
         let find =
             || self.log().lines().find(|line| line.contains(text) && line.ends_with('}')).map(str::to_owned);
-        wait_until(&format!("the log has {text:?}"), || find().is_some());
-        find().unwrap()
+        until(&format!("the log has {text:?}"), find)
     }
 
     /// Runs a command of `raftmap` as a client.
@@ -189,15 +184,6 @@ impl Server {
         );
         connection.write_all(request.as_bytes()).unwrap();
         connection
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        self.kill();
-        if std::thread::panicking() {
-            println!("--- {}\n{}", self.client, self.log());
-        }
     }
 }
 

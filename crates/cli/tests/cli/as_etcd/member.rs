@@ -1,19 +1,20 @@
 //! One member of a cluster, started with etcd's flags.
 
-use std::fs::{self, File};
+use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use data_encoding::BASE64;
 use raftmap::local_cluster::free_loopback_addresses;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use rustls::ClientConfig;
 use serde_json::{Value, json};
 
 use super::http;
-use crate::support::{program, wait_exit, wait_until};
+use crate::process::Process;
+use crate::support::{program, wait_until};
 
 pub(super) const READY: &str = "ready to serve client requests";
 /// How the error of a call begins if its connection has failed.
@@ -36,7 +37,7 @@ pub(super) struct Member {
     pub(super) flags: String,
     /// How the test connects, if the scheme is `https`.
     pub(super) tls: Option<Arc<ClientConfig>>,
-    process: Option<Child>,
+    process: Option<Process>,
 }
 
 /// Members that know each other, and have not started.
@@ -117,8 +118,7 @@ impl Member {
 
     pub(super) fn spawn_as(&mut self, mut command: Command) {
         assert!(self.process.is_none(), "{} is running", self.name);
-        let log = File::create(self.log_file()).unwrap();
-        self.process = Some(command.stdin(Stdio::null()).stderr(log).spawn().unwrap());
+        self.process = Some(Process::with_log(command.stdin(Stdio::null()), self.log_file()));
     }
 
     pub(super) fn start(&mut self) {
@@ -147,19 +147,17 @@ impl Member {
     }
 
     pub(super) fn signal(&self, signal: Signal) {
-        kill_process(Pid::from_child(self.process.as_ref().unwrap()), signal).unwrap();
+        self.process.as_ref().unwrap().signal(signal);
     }
 
     pub(super) fn has_exited(&mut self) -> bool {
-        self.process.as_mut().unwrap().try_wait().unwrap().is_some()
+        self.process.as_mut().unwrap().has_exited()
     }
 
     /// Waits for its exit, and returns the code.
     #[track_caller]
     pub(super) fn exit_code(&mut self) -> Option<i32> {
-        let code = wait_exit(self.process.as_mut().unwrap()).code();
-        self.process = None;
-        code
+        self.process.take().unwrap().exit_code()
     }
 
     pub(super) fn stop(&mut self) {
@@ -243,10 +241,8 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        if let Some(process) = &mut self.process {
-            let _exited = process.kill().and_then(|()| process.wait());
-        }
-        if std::thread::panicking() {
+        // A running process prints the log itself.
+        if self.process.is_none() && std::thread::panicking() {
             println!("--- {}\n{}", self.name, self.log());
         }
     }

@@ -1,21 +1,23 @@
 //! A cluster that is set up only with commands, in one folder.
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
+use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 use raftmap::local_cluster::free_loopback_addresses;
 use tempfile::TempDir;
 
-use crate::support::{Ended, program, run, wait_exit, wait_until};
+use crate::process::Process;
+use crate::support::{Ended, program, run, wait_until};
 
 /// Its servers are killed on drop.
 pub(super) struct Shop {
+    /// They must be dropped before their folder.
+    running: BTreeMap<u64, Process>,
     folder: TempDir,
     /// The peer address and the client address of each machine.
     pub(super) machines: BTreeMap<u64, [String; 2]>,
-    running: BTreeMap<u64, Child>,
 }
 
 /// A line for bash in `folder`, with the program as `raftmap`.
@@ -99,30 +101,27 @@ impl Shop {
     }
 
     pub(super) fn spawn(&mut self, machine: u64, line: &str) {
-        let log = File::create(self.path(&format!("log-{machine}"))).unwrap();
-        let child = self.command(&format!("exec {line}")).stdin(Stdio::null()).stderr(log).spawn().unwrap();
-        assert!(self.running.insert(machine, child).is_none());
+        let log = self.path(&format!("log-{machine}"));
+        let process = Process::with_log(self.command(&format!("exec {line}")).stdin(Stdio::null()), log);
+        assert!(self.running.insert(machine, process).is_none());
     }
 
     pub(super) fn kill(&mut self, machine: u64) {
-        self.running.get_mut(&machine).unwrap().kill().unwrap();
-        self.exit_code(machine);
+        self.running.remove(&machine).unwrap().kill();
     }
 
     pub(super) fn signal(&self, machine: u64, name: &str) {
-        self.run(&format!("kill -{name} {}", self.running[&machine].id())).text();
+        self.run(&format!("kill -{name} {}", self.running[&machine].child.id())).text();
     }
 
     /// Stops the process of a server for a few seconds, which begin before this returns.
     pub(super) fn stall(&self, machine: u64) {
-        let pid = self.running[&machine].id();
+        let pid = self.running[&machine].child.id();
         self.run(&format!("kill -STOP {pid}; (sleep 4; kill -CONT {pid}) &> /dev/null &")).text();
     }
 
     pub(super) fn exit_code(&mut self, machine: u64) -> Option<i32> {
-        let code = wait_exit(self.running.get_mut(&machine).unwrap()).code();
-        self.running.remove(&machine);
-        code
+        self.running.remove(&machine).unwrap().exit_code()
     }
 
     pub(super) fn lose_disk(&mut self, machine: u64) {
@@ -152,19 +151,5 @@ impl Shop {
             };
             status["leader"].is_u64() && members.len() == count && members.iter().all(is_well)
         });
-    }
-}
-
-impl Drop for Shop {
-    fn drop(&mut self) {
-        for (machine, mut child) in std::mem::take(&mut self.running) {
-            let _exited = child.kill().and_then(|()| child.wait());
-            if std::thread::panicking() {
-                println!(
-                    "--- {machine}\n{}",
-                    fs::read_to_string(self.path(&format!("log-{machine}"))).unwrap_or_default()
-                );
-            }
-        }
     }
 }
