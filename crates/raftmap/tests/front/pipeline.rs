@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use connectrpc::{ConnectError, Protocol};
 use raftmap::front::{ClientPortConfig, PipelineLimits};
@@ -263,8 +262,8 @@ async fn unread_responses_are_limited_in_size() {
     pipeline.send((1..=reads).map(|tag| (tag, get_request("a")))).await;
     until(|| server.node.waiting() == 64).await;
     server.node.release();
+    // The server shares this thread, and queues or drops each response in the poll that ends its wait.
     until(|| server.node.waiting() == 0).await;
-    tokio::time::sleep(Duration::from_millis(200)).await;
     pipeline.responses(65).await;
     let dropped = (1..=reads).filter(|tag| matches!(pipeline.responses[tag], Response::Failure(_)));
     let dropped: Vec<_> = dropped.collect();

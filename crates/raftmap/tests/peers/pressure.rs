@@ -225,7 +225,8 @@ async fn a_silent_peer_is_disconnected() {
     raw.greet(1, 2).await;
     two.connected().await;
     // The peer sends no frames, but responds to pings, so it is not silent.
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let before = proxy.reads();
+    eventually("ten pings and their responses", || proxy.reads() >= before + 20).await;
     assert!(two.is_idle());
     proxy.kill(1);
     assert_eq!(two.lost().await, NodeId(1));

@@ -1,6 +1,8 @@
 //! A proxy between two servers that can close connections or silently stop forwarding.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
@@ -13,6 +15,7 @@ use crate::servers::listener;
 pub(crate) struct Proxy {
     pub(crate) address: SocketAddr,
     state: watch::Sender<State>,
+    reads: Arc<AtomicUsize>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -27,16 +30,23 @@ impl Proxy {
     pub(crate) async fn start(to: SocketAddr) -> Self {
         let (listener, address) = listener().await;
         let (state, changes) = watch::channel(State { cut: 0, dead: 0 });
+        let reads = Arc::default();
+        let proxy = Self { address, state, reads: Arc::clone(&reads) };
         tokio::spawn(async move {
             for number in 0.. {
                 let Ok((from, _)) = listener.accept().await else { return };
                 let Ok(to) = TcpStream::connect(to).await else { continue };
                 let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
-                tokio::spawn(pass(from_read, to_write, number, changes.clone()));
-                tokio::spawn(pass(to_read, from_write, number, changes.clone()));
+                tokio::spawn(pass(from_read, to_write, number, changes.clone(), Arc::clone(&reads)));
+                tokio::spawn(pass(to_read, from_write, number, changes.clone(), Arc::clone(&reads)));
             }
         });
-        Self { address, state }
+        proxy
+    }
+
+    /// How often data has arrived, from either side.
+    pub(crate) fn reads(&self) -> usize {
+        self.reads.load(Ordering::Relaxed)
     }
 
     /// Closes the first `number` connections.
@@ -55,6 +65,7 @@ async fn pass(
     mut to: OwnedWriteHalf,
     number: u64,
     mut changes: watch::Receiver<State>,
+    reads: Arc<AtomicUsize>,
 ) {
     let mut buffer = vec![0; 16 << 10];
     loop {
@@ -65,7 +76,10 @@ async fn pass(
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
             read = from.read(&mut buffer), if number >= dead => match read {
-                Ok(bytes) if bytes > 0 => if to.write_all(&buffer[..bytes]).await.is_err() { return },
+                Ok(bytes) if bytes > 0 => {
+                    reads.fetch_add(1, Ordering::Relaxed);
+                    if to.write_all(&buffer[..bytes]).await.is_err() { return }
+                }
                 _ => return,
             },
         }

@@ -282,6 +282,7 @@ async fn data_in_flight_to_a_stalled_receiver_is_limited() {
         value.map_or(0, |value| value.parse::<u64>().unwrap())
     };
     eventually("half of the window is sent", || sent() >= WINDOW / 2).await;
+    // No event shows that the sender has stalled. If it is only slow, the test is less strict.
     let mut before = 0;
     while sent() != before {
         before = sent();
