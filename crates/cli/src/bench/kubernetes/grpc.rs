@@ -10,15 +10,13 @@ use h2::client::{Builder, ResponseFuture, SendRequest};
 use h2::{RecvStream, SendStream};
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderMap, HeaderValue, Method, Request, Uri, header};
+use raftmap_etcd_proto::Unary;
 use tokio::io::{self, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::spawn_local;
 
 use crate::exit::Failure;
 
-pub(super) const RANGE: &str = "/etcdserverpb.KV/Range";
-pub(super) const TXN: &str = "/etcdserverpb.KV/Txn";
-pub(super) const COMPACT: &str = "/etcdserverpb.KV/Compact";
 pub(super) const WATCH: &str = "/etcdserverpb.Watch/Watch";
 
 /// A message follows a compression flag and its length.
@@ -67,17 +65,13 @@ impl Servers {
     }
 
     /// Makes a call with one request and one response.
-    pub(super) async fn call<R: Message>(
-        &self,
-        path: &'static str,
-        request: &impl Message,
-    ) -> Result<R, CallError> {
-        let (response, mut requests) = self.start(path).await?;
+    pub(super) async fn call<R: Unary>(&self, request: &R) -> Result<R::Response, CallError> {
+        let (response, mut requests) = self.start(R::PATH).await?;
         requests.send_data(framed(request), true)?;
         let mut responses = Responses::of(response).await?;
         let message = responses.next().await?.ok_or(CallError::Ended)?;
         // The status follows the message.
-        while responses.next::<R>().await?.is_some() {}
+        while responses.next::<R::Response>().await?.is_some() {}
         Ok(message)
     }
 

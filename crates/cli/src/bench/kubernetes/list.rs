@@ -9,7 +9,7 @@ use raftmap_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse};
 use raftmap_etcd_proto::mvccpb::KeyValue;
 use serde_json::json;
 
-use super::grpc::{RANGE, Servers};
+use super::grpc::Servers;
 use super::objects::{PODS, end_of, namespace};
 use super::report::{Report, percentiles};
 use super::setup::Setup;
@@ -68,7 +68,7 @@ pub(super) async fn list(
         RangeRequest { key: Bytes::from(prefix.to_owned()), range_end: end_of(prefix), ..request };
     let mut remaining = None;
     loop {
-        let page: RangeResponse = servers.call(RANGE, &request).await?;
+        let page: RangeResponse = servers.call(&request).await?;
         let left = remaining.unwrap_or(page.count) - i64::try_from(page.kvs.len()).unwrap_or(i64::MAX);
         let ascends = page.kvs.first().is_none_or(|first| first.key >= request.key)
             && page.kvs.is_sorted_by(|a, b| a.key < b.key);

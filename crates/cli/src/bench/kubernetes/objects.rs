@@ -10,7 +10,7 @@ use raftmap_etcd_proto::etcdserverpb::{
     Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, TxnResponse,
 };
 
-use super::grpc::{CallError, Servers, TXN};
+use super::grpc::{CallError, Servers};
 
 pub(super) const PODS: &str = "/registry/pods/";
 pub(super) const LEASES: &str = "/registry/leases/kube-node-lease/";
@@ -104,6 +104,6 @@ pub(super) async fn write(
         success: only(Request::RequestPut(PutRequest { key, value, ..PutRequest::default() })),
         failure: if known == 0 { Vec::new() } else { only(get) },
     };
-    let response: TxnResponse = servers.call(TXN, &request).await?;
+    let response: TxnResponse = servers.call(&request).await?;
     Ok(response.succeeded.then_some(response.header.revision))
 }

@@ -7,13 +7,13 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use raftmap_etcd_proto::etcdserverpb::{CompactionRequest, CompactionResponse, RangeRequest};
+use raftmap_etcd_proto::etcdserverpb::{CompactionRequest, RangeRequest};
 use serde_json::json;
 use tokio::task::JoinSet;
 use tokio::time::{interval_at, sleep, sleep_until, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::grpc::{COMPACT, Servers};
+use super::grpc::Servers;
 use super::ledger::{Change, Ledger};
 use super::list::list;
 use super::objects::{LEASES, Objects, PODS, write};
@@ -243,7 +243,7 @@ impl Run {
             ticks.tick().await;
             let revision = mem::replace(&mut revision, self.latest_revision.get());
             let (request, sent) = (CompactionRequest { revision, physical: false }, Instant::now());
-            let compacted = self.servers.call::<CompactionResponse>(COMPACT, &request).await;
+            let compacted = self.servers.call(&request).await;
             let compactions = &mut self.records.borrow_mut().tally.compactions;
             match compacted {
                 Ok(_) => compactions.record(sent.elapsed()),

@@ -9,9 +9,8 @@ use futures::stream::{FuturesUnordered, StreamExt};
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderValue, header};
 use raftmap_client::{HttpConnection, Security, set_login};
-use raftmap_etcd_proto::etcdserverpb::{
-    AuthStatusRequest, AuthStatusResponse, AuthenticateRequest, AuthenticateResponse,
-};
+use raftmap_etcd_proto::Unary;
+use raftmap_etcd_proto::etcdserverpb::{AuthStatusRequest, AuthenticateRequest};
 
 use super::access::User;
 use crate::exit::Failure;
@@ -91,28 +90,23 @@ async fn log_in_at_any(endpoints: &[String], security: &Security, user: &User) -
 async fn log_in(endpoint: &str, security: &Security, user: &User) -> Result<(), NoToken> {
     let server = HttpConnection::open(endpoint, security).await.map_err(|_| NoToken::Unavailable)?;
     // Only a server that uses passwords gets to see this one.
-    let status: AuthStatusResponse =
-        call(&server, "/etcdserverpb.Auth/AuthStatus", &AuthStatusRequest {}).await?;
+    let status = call(&server, &AuthStatusRequest {}).await?;
     if !status.enabled {
         return Err(NoToken::Needless);
     }
     let request = AuthenticateRequest { name: user.name.clone(), password: user.password.clone() };
-    let response: AuthenticateResponse = call(&server, "/etcdserverpb.Auth/Authenticate", &request).await?;
+    let response = call(&server, &request).await?;
     use_token(&response.token).map_err(|_| NoToken::Unavailable)
 }
 
 /// Uses gRPC, because the JSON gateway can be turned off.
-async fn call<R: Message>(
-    server: &HttpConnection,
-    path: &'static str,
-    request: &impl Message,
-) -> Result<R, NoToken> {
+async fn call<R: Unary>(server: &HttpConnection, request: &R) -> Result<R::Response, NoToken> {
     let message = request.encode_to_vec();
     let length = u32::try_from(message.len()).map_err(|_| NoToken::WrongPassword)?;
     let body = [&[0][..], &length.to_be_bytes(), &message].concat();
     let headers =
         HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"))]);
-    let response = server.post(PathAndQuery::from_static(path), headers, body.into()).await;
+    let response = server.post(PathAndQuery::from_static(R::PATH), headers, body.into()).await;
     let response = response.map_err(|_| NoToken::Unavailable)?;
     match response.headers().get("grpc-status").map(HeaderValue::as_bytes) {
         // INVALID_ARGUMENT
@@ -122,7 +116,7 @@ async fn call<R: Message>(
         _ => response
             .body()
             .get(FRAME_HEAD_BYTES..)
-            .and_then(|it| R::decode_from_slice(it).ok())
+            .and_then(|it| R::Response::decode_from_slice(it).ok())
             .ok_or(NoToken::Needless),
     }
 }
