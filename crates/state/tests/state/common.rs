@@ -128,6 +128,13 @@ impl<E: Engine> Server<E> {
         Self { log: Vec::new(), machine: open(engine) }
     }
 
+    /// A server whose first entry raises the feature level.
+    pub(crate) fn at_level(engine: E, level: u8) -> Self {
+        let mut server = Self::on(engine);
+        server.run(&timeless(Body::RaiseLevel(level))).unwrap();
+        server
+    }
+
     /// Appends an entry in the current term. A no-op starts the next term, as leaders do.
     pub(crate) fn append(&mut self, payload: Payload) {
         let index = LogIndex(self.log.len() as u64 + 1);

@@ -15,8 +15,7 @@ const MANY: usize = 10 * DROPPED_ROWS_PER_ENTRY;
 
 fn server() -> (MemoryEngine, Server<MemoryEngine>) {
     let engine = MemoryEngine::new();
-    let mut server = Server::on(engine.clone());
-    server.run(&timeless(Body::RaiseLevel(LEVEL))).unwrap();
+    let server = Server::at_level(engine.clone(), LEVEL);
     (engine, server)
 }
 

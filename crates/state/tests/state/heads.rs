@@ -22,12 +22,6 @@ fn large(key: &str) -> String {
     key.repeat(2_000)
 }
 
-fn at_level<E: Engine>(engine: E, level: u8) -> Server<E> {
-    let mut server = Server::on(engine);
-    server.run(&timeless(Body::RaiseLevel(level))).unwrap();
-    server
-}
-
 fn extend(key: &str, ttl_ms: u64) -> Operation {
     Operation::Extend(ExtendEntry { key: bytes(key), ttl_ms: NonZeroU64::new(ttl_ms) })
 }
@@ -45,7 +39,7 @@ fn commit(operations: &[Operation], answer_bytes_max: Option<u32>) -> Body {
 /// A server whose keys have large values, which cannot be read.
 fn without_values(directory: &Path, keys: &[&str]) -> Server<DiskEngine> {
     let open_engine = || DiskEngine::open(directory, DiskOptions::default()).unwrap();
-    let mut server = at_level(open_engine(), LEVEL);
+    let mut server = Server::at_level(open_engine(), LEVEL);
     keys.iter().for_each(|key| drop(server.write(put_with_ttl(key, &large(key), 60_000)).unwrap()));
     server.machine.persist().unwrap();
     let Server { log, machine } = server;
@@ -90,7 +84,7 @@ fn keys_are_listed_replaced_extended_renamed_deleted_and_expired_without_their_v
 /// Some servers have a value in memory, some behind a pointer of the earlier level, and some behind one with a head.
 #[test]
 fn servers_agree_wherever_they_have_a_value() {
-    let mut log = at_level(MemoryEngine::new(), LEVEL_OF_HEADS - 1);
+    let mut log = Server::at_level(MemoryEngine::new(), LEVEL_OF_HEADS - 1);
     let mut rng = fastrand::Rng::with_seed(1);
     for step in 0..600 {
         let [key, other] = [(); 2].map(|()| rng.u8(..6).to_string());
@@ -116,7 +110,7 @@ fn servers_agree_wherever_they_have_a_value() {
     }
     let outcomes = log.catch_up(usize::MAX);
     for seed in 0..8 {
-        let mut engine = at_level(MemoryEngine::new(), LEVEL_OF_HEADS - 1).machine.into_engine();
+        let mut engine = Server::at_level(MemoryEngine::new(), LEVEL_OF_HEADS - 1).machine.into_engine();
         let (mut machine, mut rng) = (open(engine.clone()), fastrand::Rng::with_seed(seed));
         while let applied = usize::try_from(machine.applied().index.0).unwrap()
             && applied < log.log.len()
@@ -141,7 +135,7 @@ fn servers_agree_wherever_they_have_a_value() {
 
 #[test]
 fn only_gets_and_additions_count_with_their_values_in_results_of_blocks() {
-    let mut server = at_level(MemoryEngine::new(), LEVEL);
+    let mut server = Server::at_level(MemoryEngine::new(), LEVEL);
     server.write(put("k", &large("k"))).unwrap();
     let mut run = |operation| server.run(&timeless(commit(&[extend("k", 9), operation], Some(1_000))));
     assert_eq!(run(Operation::Get(bytes("k"))), Err(Refusal::AnswerTooLarge { limit: 1_000 }));
@@ -154,7 +148,7 @@ fn only_gets_and_additions_count_with_their_values_in_results_of_blocks() {
 #[test]
 fn a_watcher_gets_the_value_of_an_extended_key_whether_or_not_it_was_watching_at_that_time() {
     for was_watching in [true, false] {
-        let mut server = at_level(MemoryEngine::new(), LEVEL);
+        let mut server = Server::at_level(MemoryEngine::new(), LEVEL);
         server.machine.keep_changes(1 << 20);
         server.write(put("k", &large("k"))).unwrap();
         server.machine.persist().unwrap();

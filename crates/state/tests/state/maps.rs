@@ -14,9 +14,7 @@ use crate::common::{
 };
 
 fn server_on<E: Engine>(engine: E) -> Server<E> {
-    let mut server = Server::on(engine);
-    server.run(&timeless(Body::RaiseLevel(LEVEL))).unwrap();
-    server
+    Server::at_level(engine, LEVEL)
 }
 
 fn server() -> Server<MemoryEngine> {

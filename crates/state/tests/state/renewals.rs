@@ -164,8 +164,7 @@ fn the_response_limit_bounds_what_extensions_write() {
 #[test]
 fn the_highest_deadline_is_handled_the_same_after_a_restart() {
     let engine = MemoryEngine::new();
-    let mut running = Server::on(engine.clone());
-    running.run(&timeless(Body::RaiseLevel(LEVEL_OF_RENEWALS))).unwrap();
+    let mut running = Server::at_level(engine.clone(), LEVEL_OF_RENEWALS);
     running.run(&at(10, write(put_with_ttl("a", "1", u64::MAX)))).unwrap();
     running.run(&at(10, write(put_with_ttl("b", "1", 1_000)))).unwrap();
     running.write(delete("b")).unwrap();

@@ -35,8 +35,7 @@ impl Disk {
         let engine = DiskEngine::open(directory.path(), DiskOptions::default()).unwrap();
         engine.stop_cleaning();
         engine.file_value(padding.as_bytes());
-        let mut server = Server::on(engine.clone());
-        server.run(&timeless(Body::RaiseLevel(level))).unwrap();
+        let mut server = Server::at_level(engine.clone(), level);
         let deletion = versioned::keeping(0, versioned::txn([versioned::delete("d")]));
         let versions = [
             versioned_put("v", "replaced"),

@@ -16,8 +16,7 @@ const LATER: TimeOffset = TimeOffset(1_000_000);
 
 /// A server with a key `a` that expires at 1500, in log time.
 fn server(engine: MemoryEngine) -> Server<MemoryEngine> {
-    let mut server = Server::on(engine);
-    server.run(&timeless(Body::RaiseLevel(LEVEL_OF_TIME_OFFSETS))).unwrap();
+    let mut server = Server::at_level(engine, LEVEL_OF_TIME_OFFSETS);
     server.run(&at(1000, write(put_with_ttl("a", "1", 500)))).unwrap();
     server
 }

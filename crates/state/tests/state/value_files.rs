@@ -23,12 +23,6 @@ fn open_engine(directory: &Path) -> DiskEngine {
     DiskEngine::open(directory, DiskOptions::default()).unwrap()
 }
 
-fn at_level<E: Engine>(engine: E, level: u8) -> Server<E> {
-    let mut server = Server::on(engine);
-    server.run(&timeless(Body::RaiseLevel(level))).unwrap();
-    server
-}
-
 /// Appends writes of large values to both kinds of maps, a second apart. History is kept for a second.
 fn append_writes(
     server: &mut Server<impl Engine>,
@@ -68,7 +62,7 @@ fn bytes_in(folder: &Path) -> u64 {
 
 /// A stopped server with a file in each folder, and its log.
 fn a_small_database(directory: &Path) -> Server<MemoryEngine> {
-    let mut reference = at_level(MemoryEngine::new(), LEVEL);
+    let mut reference = Server::at_level(MemoryEngine::new(), LEVEL);
     append_writes(&mut reference, 0..8, 100, 2_000);
     reference.catch_up(1);
     let mut machine = open(open_engine(directory));
@@ -79,7 +73,7 @@ fn a_small_database(directory: &Path) -> Server<MemoryEngine> {
 
 #[test]
 fn a_crash_in_any_step_of_a_flush_or_of_the_cleaner_loses_no_value() {
-    let mut reference = at_level(MemoryEngine::new(), LEVEL);
+    let mut reference = Server::at_level(MemoryEngine::new(), LEVEL);
     append_writes(&mut reference, 0..400, 20, 1_024);
     let mut expected = vec![digests(&reference.machine)];
     for entry in &reference.log[1..] {
@@ -87,8 +81,10 @@ fn a_crash_in_any_step_of_a_flush_or_of_the_cleaner_loses_no_value() {
         expected.push(digests(&reference.machine));
     }
     for seed in 0..10 {
-        let (mut engine, mut rng) =
-            (at_level(MemoryEngine::new(), LEVEL).machine.into_engine(), fastrand::Rng::with_seed(seed));
+        let (mut engine, mut rng) = (
+            Server::at_level(MemoryEngine::new(), LEVEL).machine.into_engine(),
+            fastrand::Rng::with_seed(seed),
+        );
         let mut applied = 1;
         while applied < reference.log.len() {
             let mut machine = open(engine.clone());
@@ -117,7 +113,7 @@ fn the_files_stay_small_under_constant_rewriting_and_go_with_their_keys() {
     const VALUE_BYTES: usize = 64 << 10;
     let directory = tempfile::tempdir().unwrap();
     let engine = open_engine(directory.path());
-    let mut server = at_level(engine.clone(), LEVEL);
+    let mut server = Server::at_level(engine.clone(), LEVEL);
     let wait_until_below = |bytes: u64| {
         let deadline = Instant::now() + Duration::from_secs(60);
         while bytes_in(directory.path()) > bytes {
@@ -154,7 +150,7 @@ fn an_idle_server_frees_deleted_values_that_are_spread_over_all_files() {
     const VALUE_BYTES: u64 = 16 << 10;
     let directory = tempfile::tempdir().unwrap();
     let engine = open_engine(directory.path());
-    let mut server = at_level(engine.clone(), LEVEL);
+    let mut server = Server::at_level(engine.clone(), LEVEL);
     let value = "v".repeat(usize::try_from(VALUE_BYTES).unwrap());
     (0..900).for_each(|nth| drop(server.write(put(&format!("{nth:03}"), &value)).unwrap()));
     server.machine.persist().unwrap();
@@ -276,7 +272,7 @@ fn a_snapshot_puts_its_large_values_in_files() {
 #[test]
 fn below_their_level_there_are_no_value_files() {
     let directory = tempfile::tempdir().unwrap();
-    let mut server = at_level(open_engine(directory.path()), LEVEL_OF_VERSIONS);
+    let mut server = Server::at_level(open_engine(directory.path()), LEVEL_OF_VERSIONS);
     append_writes(&mut server, 0..8, 100, 2_000);
     server.catch_up(1);
     server.machine.persist().unwrap();
@@ -292,7 +288,7 @@ fn on_a_nearly_full_disk_old_values_are_not_copied_to_the_history() {
     let engine = open_engine(directory.path());
     // The size of the files must show all that was ever copied.
     engine.stop_cleaning();
-    let mut server = at_level(engine.clone(), 9);
+    let mut server = Server::at_level(engine.clone(), 9);
     let mut run = |request| server.write(versioned::keeping(0, request)).unwrap();
     run(versioned::txn((0..100).map(|nth| versioned::put(&nth.to_string(), &"v".repeat(100_000)))));
     server.run(&at(0, Body::RaiseLevel(LEVEL))).unwrap();

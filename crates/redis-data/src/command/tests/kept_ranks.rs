@@ -36,11 +36,10 @@ fn a_command_that_changes_nothing_leaves_them_right() {
 fn readers_use_them_and_leave_them_for_others() {
     let (database, kept) = with_busy_set();
     for member in ["700", "999"] {
-        let source = Arc::new(Counting(database.source(), AtomicUsize::new(0)));
-        let draft = Draft::new(Arc::clone(&source) as _, 0, RequestLimits::default(), NOW_MS);
+        let (draft, source) = database.counting_draft();
         let mut draft = draft.with_borrowed_ranks(&kept);
         assert_eq!(run_on(&mut draft, &format!("ZRANK z {member}")), member);
-        assert_eq!(source.1.load(Ordering::Relaxed), 0, "rows for {member}");
+        assert_eq!(source.rows(), 0, "rows for {member}");
         kept.keep(draft.pack().1, &LogIndex(0).into());
     }
 }

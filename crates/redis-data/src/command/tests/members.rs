@@ -6,47 +6,6 @@ use super::*;
 use crate::dump::{Value, needs_large_writes};
 use crate::limits::Limits;
 
-/// Counts the bytes of the elements that are read.
-struct Weighing(Arc<dyn Source>, AtomicUsize);
-
-impl Weighing {
-    fn add(&self, bytes: usize) {
-        self.1.fetch_add(bytes, Ordering::Relaxed);
-    }
-}
-
-impl Source for Weighing {
-    fn level(&self) -> u8 {
-        self.0.level()
-    }
-
-    fn revision_of(&self, write: WriteId) -> Option<LogIndex> {
-        self.0.revision_of(write)
-    }
-
-    fn head(&self, database: usize, key: &Bytes) -> Option<KeyHead> {
-        self.0.head(database, key)
-    }
-
-    fn read(&self, value: &UnreadValue) -> Bytes {
-        self.0.read(value)
-    }
-
-    fn element(&self, id: ElementsId, name: &[u8]) -> Option<Bytes> {
-        self.0.element(id, name).inspect(|value| self.add(value.len()))
-    }
-
-    fn elements(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_> {
-        Box::new(
-            self.0.elements(id, range, reverse).inspect(|(name, value)| self.add(name.len() + value.len())),
-        )
-    }
-
-    fn element_names(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_> {
-        Box::new(self.0.element_names(id, range, reverse).inspect(|(name, _)| self.add(name.len())))
-    }
-}
-
 /// In bytes.
 #[derive(Debug)]
 pub(super) struct Cost {
@@ -69,11 +28,10 @@ pub(super) fn job(bytes: usize, nth: usize) -> Bytes {
 impl Database {
     /// Runs `work` on a draft, and commits that.
     pub(super) fn measure<T>(&mut self, work: impl FnOnce(&mut Draft) -> T) -> (T, Cost) {
-        let source = Arc::new(Weighing(self.source(), AtomicUsize::new(0)));
-        let mut draft = Draft::new(Arc::clone(&source) as _, 0, RequestLimits::default(), NOW_MS);
+        let (mut draft, source) = self.counting_draft();
         let (result, txn) = (work(&mut draft), draft.take_transaction());
         let written = txn.clone().map_or(0, |txn| WriteRequest::Txn(txn).size_bytes());
-        let cost = Cost { read: source.1.load(Ordering::Relaxed), written };
+        let cost = Cost { read: source.bytes(), written };
         drop((draft, source));
         assert!(txn.is_none_or(|txn| self.commit(txn)));
         (result, cost)

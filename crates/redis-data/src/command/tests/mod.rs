@@ -1,6 +1,7 @@
 //! Runs commands on a real state machine in memory, without a cluster.
 
 mod bits;
+mod counting;
 mod kept_ranks;
 mod members;
 mod models;
@@ -10,7 +11,6 @@ mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
@@ -447,41 +447,6 @@ fn commands_about_keys_read_no_large_value_and_renames_keep_it() {
     database.check(&format!("GET d -> {value}\n PTTL d -> 900\n EXISTS a b -> 0\n APPEND d w -> 5001"));
 }
 
-/// Counts the rows that ranges return.
-struct Counting(Arc<dyn Source>, AtomicUsize);
-
-impl Source for Counting {
-    fn level(&self) -> u8 {
-        LEVEL
-    }
-
-    fn revision_of(&self, write: WriteId) -> Option<LogIndex> {
-        self.0.revision_of(write)
-    }
-
-    fn head(&self, database: usize, key: &Bytes) -> Option<KeyHead> {
-        self.0.head(database, key)
-    }
-
-    fn read(&self, value: &UnreadValue) -> Bytes {
-        self.0.read(value)
-    }
-
-    fn element(&self, id: ElementsId, name: &[u8]) -> Option<Bytes> {
-        self.0.element(id, name)
-    }
-
-    fn elements(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_> {
-        Box::new(self.0.elements(id, range, reverse).inspect(|_| _ = self.1.fetch_add(1, Ordering::Relaxed)))
-    }
-
-    fn element_names(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_> {
-        Box::new(
-            self.0.element_names(id, range, reverse).inspect(|_| _ = self.1.fetch_add(1, Ordering::Relaxed)),
-        )
-    }
-}
-
 #[test]
 fn removing_many_members_reads_few_rows_for_each() {
     let mut database = Database::new();
@@ -489,9 +454,8 @@ fn removing_many_members_reads_few_rows_for_each() {
     for line in
         ["ZREMRANGEBYRANK z 0 2999".to_owned(), format!("ZREM z {}", words(3000, |nth| nth.to_string()))]
     {
-        let source = Arc::new(Counting(database.source(), AtomicUsize::new(0)));
-        let mut draft = Draft::new(Arc::clone(&source) as _, 0, RequestLimits::default(), NOW_MS);
+        let (mut draft, source) = database.counting_draft();
         assert_eq!(run_on(&mut draft, &line), "3000");
-        assert!(source.1.load(Ordering::Relaxed) < 10 * 3000, "{line:.20}: {:?} rows", source.1);
+        assert!(source.rows() < 10 * 3000, "{line:.20}: {} rows", source.rows());
     }
 }

@@ -68,15 +68,10 @@ fn a_command_reads_and_writes_few_rows_of_a_long_list_or_stream() {
         "XRANGE s 5000 + COUNT 2",
         "XREADGROUP GROUP g c COUNT 2 STREAMS s >",
     ] {
-        let source = Arc::new(Counting(database.source(), AtomicUsize::new(0)));
-        let mut draft = Draft::new(Arc::clone(&source) as _, 0, RequestLimits::default(), NOW_MS);
+        let (mut draft, source) = database.counting_draft();
         assert!(!run_on(&mut draft, line).starts_with("ERR"), "{line}");
         let written = draft.take_transaction().as_ref().map_or(0, written_bytes);
-        assert!(
-            source.1.load(Ordering::Relaxed) < 20 && written < 1000,
-            "{line}: {:?} rows, {written}",
-            source.1
-        );
+        assert!(source.rows() < 20 && written < 1000, "{line}: {} rows, {written}", source.rows());
     }
     // It has to search, but moves no row.
     assert!(written_bytes(&database.transaction(&["LREM l 1 5000"]).unwrap()) < 1000);

@@ -40,8 +40,7 @@ impl Store {
 
     fn at_level(level: u8) -> Self {
         let engine = MemoryEngine::new();
-        let mut server = Server::on(engine.clone());
-        server.run(&timeless(Body::RaiseLevel(level))).unwrap();
+        let server = Server::at_level(engine.clone(), level);
         Self { server, engine, history_seconds: 0 }
     }
 
