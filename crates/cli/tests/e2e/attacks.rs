@@ -4,7 +4,6 @@
 //! client must succeed, the server may use at most [`ALLOWED_MIB`] more memory than before, and it must continue to
 //! work afterwards.
 
-use std::fs;
 use std::io::{BufRead as _, BufReader, Read as _};
 use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
@@ -14,7 +13,6 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftmap::local_cluster::CLIENT;
-use raftmap::tls::config::{Credentials, TlsFiles};
 use raftmap_client::Client;
 use raftmap_raft::NodeId;
 use rustls::pki_types::ServerName;
@@ -142,14 +140,11 @@ impl Attack {
     async fn prepare() -> Self {
         let mut world = World::create_with(1, |_| {}).await;
         world.form().await;
-        let certs = world.certs_dir();
-        let file = |name: &str| certs.join(name);
-        let files = TlsFiles { ca: file("ca.pem"), certificate: file("client.pem"), key: file("client.key") };
-        let tls = Credentials::load(&files).unwrap().dialler().unwrap();
+        let tls = world.dialler();
         let (over, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
         let client = long_timeout_client(&world).await;
         client.put("large", "x".repeat(900 << 10)).await.unwrap();
-        let before_mib = memory_mib(&mut world);
+        let before_mib = world.memory_mib(SERVER);
         let address = world.endpoints().remove(0);
         let client = tokio::spawn(keep_writing(client, Arc::clone(&over), Arc::clone(&written)));
         Self { world, address, tls, before_mib, over, written, client }
@@ -174,7 +169,7 @@ impl Attack {
                     attackers.spawn(attacker(dial(&self, settings).await));
                 }
             }
-            peak_mib = peak_mib.max(memory_mib(&mut self.world));
+            peak_mib = peak_mib.max(self.world.memory_mib(SERVER));
         }
         // The server must still work.
         let served = self.written.load(Ordering::Relaxed);
@@ -205,13 +200,6 @@ async fn keep_writing(client: Client, over: Arc<AtomicBool>, written: Arc<Atomic
         client.put("served", "yes").await.unwrap();
         written.fetch_add(1, Ordering::Relaxed);
     }
-}
-
-/// The server's memory in MiB, without mapped files.
-fn memory_mib(world: &mut World) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", world.pid(SERVER).unwrap())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
-    line.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() >> 10
 }
 
 fn assert_all(ends: &[End], expected: End) {
@@ -518,10 +506,7 @@ async fn old_versions_of_tls_are_refused_and_without_alpn_it_is_http_1() {
 async fn a_client_cannot_speak_as_a_server() {
     let world = World::start().await;
     let leader = world.leader().await.unwrap();
-    let certs = world.certs_dir();
-    let file = |name: &str| certs.join(name);
-    let files = TlsFiles { ca: file("ca.pem"), certificate: file("client.pem"), key: file("client.key") };
-    let tls = Credentials::load(&files).unwrap().dialler().unwrap();
+    let tls = world.dialler();
     let position = world.ids().iter().position(|id| *id == leader).unwrap();
     let peer_address = world.plan().members[position].peer_listen;
     let socket = TcpStream::connect(peer_address).await.unwrap();

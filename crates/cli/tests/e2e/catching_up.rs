@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use raftmap_client::{Client, MemberStatus};
 use raftmap_raft::NodeId;
+use raftmap_torture::neighbors::peak_memory_mib;
 use tokio::task::JoinHandle;
 
 use crate::support::load::must_put;
@@ -41,12 +42,6 @@ fn keep_writing(client: Client) -> (Arc<AtomicBool>, JoinHandle<usize>) {
 /// How often a server has requested a snapshot since a mark in its log.
 fn snapshot_requests(world: &World, id: NodeId, mark: usize) -> usize {
     world.log_since(id, mark).matches(SNAPSHOT_REQUESTED).count()
-}
-
-fn peak_mib(world: &mut World, id: NodeId) -> u64 {
-    let status = std::fs::read_to_string(format!("/proc/{}/status", world.pid(id).unwrap())).unwrap();
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
-    kib.unwrap().parse::<u64>().unwrap() >> 10
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -104,7 +99,7 @@ async fn a_server_catches_up_in_about_as_much_memory_as_the_others_use() {
     }
     world.agree(&world.ids()).await;
     assert_eq!(snapshot_requests(&world, away, mark), 0);
-    let peaks = [away, other].map(|id| peak_mib(&mut world, id));
+    let peaks = [away, other].map(|id| peak_memory_mib(world.pid(id).unwrap()).unwrap());
     assert!(peaks[0] < peaks[1] + 100, "{peaks:?} MiB");
 }
 

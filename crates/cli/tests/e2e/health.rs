@@ -1,14 +1,11 @@
 //! Health checks on the client port, while servers lose their majority or shut down.
 
-use connectrpc::Protocol;
-use connectrpc::client::{ClientConfig, Http2Connection, ServerStream, SharedHttp2Connection};
-use raftmap::local_cluster::{CLIENT, Network};
-use raftmap::tls::config::{Credentials, TlsFiles};
+use connectrpc::client::{ServerStream, SharedHttp2Connection};
+use raftmap::local_cluster::Network;
 use raftmap_proto::health::health_check_response::ServingStatus;
 use raftmap_proto::health::{HealthCheckRequest, HealthCheckResponse, HealthClient};
 use raftmap_raft::NodeId;
 
-use crate::dial::Dial;
 use crate::support::load::must_put;
 use crate::support::{World, soon};
 
@@ -22,19 +19,8 @@ struct Watch {
 
 impl Watch {
     async fn open(world: &World, server: NodeId) -> Self {
-        let certs = world.certs_dir();
-        let files = TlsFiles {
-            ca: certs.join("ca.pem"),
-            certificate: certs.join(format!("{CLIENT}.pem")),
-            key: certs.join(format!("{CLIENT}.key")),
-        };
-        let tls = Credentials::load(&files).unwrap().dialler().unwrap();
-        let uri: http::Uri = format!("https://{}", world.client_address(server)).parse().unwrap();
-        let address = world.client_address(server).parse().unwrap();
-        let connection =
-            Http2Connection::builder().connect_with_connector(Dial::new(address, &tls), uri.clone());
-        let connection = connection.await.unwrap().shared(1);
-        let client = HealthClient::new(connection, ClientConfig::new(uri).with_protocol(Protocol::Grpc));
+        let (connection, config) = world.grpc(server).await;
+        let client = HealthClient::new(connection, config);
         let stream = client.watch(HealthCheckRequest::default()).await.unwrap();
         Self { server, stream }
     }

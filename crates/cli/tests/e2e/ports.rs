@@ -7,9 +7,8 @@ use std::process::Command;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::local_cluster::CLIENT;
 use raftmap::tls::certs::{Authority, LIFETIME};
-use raftmap::tls::config::{ALPN_H2, ALPN_HTTP1, Credentials, TlsFiles, provider};
+use raftmap::tls::config::{ALPN_H2, ALPN_HTTP1, TlsFiles, provider};
 use raftmap::tls::identity::{ClusterName, Role};
 use raftmap_raft::NodeId;
 use rustls::pki_types::pem::PemObject;
@@ -19,20 +18,12 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
+use crate::support::dialing::files;
 use crate::support::load::must_put;
 use crate::support::{World, soon};
 
 /// The log message for failed connections to the peer port.
 const CONNECTION_FAILED: &str = "a connection to the peer port failed";
-
-/// The TLS files of one server or client in a folder of certificates.
-fn files(folder: &Path, stem: &str) -> TlsFiles {
-    TlsFiles {
-        ca: folder.join("ca.pem"),
-        certificate: folder.join(format!("{stem}.pem")),
-        key: folder.join(format!("{stem}.key")),
-    }
-}
 
 fn add_tls_arguments(command: &mut Command, files: &TlsFiles) {
     command.arg("--ca").arg(&files.ca).arg("--cert").arg(&files.certificate).arg("--key").arg(&files.key);
@@ -133,7 +124,7 @@ async fn dial(address: SocketAddr, tls: Arc<rustls::ClientConfig>) -> TlsStream<
 async fn a_client_is_rejected_at_the_peer_port_and_both_sides_know_why() {
     let world = World::start().await;
     let member = &world.plan().members[0];
-    let tls = Credentials::load(&files(&world.certs_dir(), CLIENT)).unwrap().dialler().unwrap();
+    let tls = world.dialler();
     let stream = dial(member.peer_listen, tls).await;
     let (requests, connection) = h2::client::handshake(stream).await.unwrap();
     tokio::spawn(connection);
@@ -201,7 +192,7 @@ async fn a_client_can_read_the_membership_and_is_denied_unknown_calls() {
     assert_eq!(client.cluster_status().await.unwrap().members.len(), 3);
     let address = world.plan().members[0].client_listen;
     for (call, status) in [("Members", "200"), ("ChangeMembers", "403"), ("TransferLeadership", "403")] {
-        let mut tls = Credentials::load(&files(&world.certs_dir(), CLIENT)).unwrap().dialler().unwrap();
+        let mut tls = world.dialler();
         Arc::make_mut(&mut tls).alpn_protocols = vec![ALPN_HTTP1.to_vec()];
         let mut stream = dial(address, tls).await;
         let request = format!(

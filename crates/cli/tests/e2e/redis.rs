@@ -199,10 +199,8 @@ async fn a_client_that_reads_no_replies_does_not_block_others() {
     };
     let _never: Result<(), _> = timeout(std::time::Duration::from_secs(3), sent).await;
     assert_eq!(client.ask("PING").await.unwrap(), "+PONG");
-    let memory = fs::read_to_string(format!("/proc/{}/status", world.pid(leader).unwrap())).unwrap();
-    let kib = memory.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
-    let kib: u64 = kib.trim().trim_end_matches(" kB").parse().unwrap();
-    assert!(kib < 300 << 10, "{kib} KiB");
+    let mib = world.memory_mib(leader);
+    assert!(mib < 300, "{mib} MiB");
     let mut first = [0; 6];
     greedy.read_exact(&mut first).await.unwrap();
     assert_eq!(&first, b"$50000", "the client can still read its replies");

@@ -1,9 +1,6 @@
 //! Paused servers, and their effect on the others.
 
-use std::fs;
-
 use raftmap_client::Client;
-use raftmap_raft::NodeId;
 
 use crate::support::World;
 use crate::support::load::must_get;
@@ -18,13 +15,6 @@ async fn write(client: &Client, round: u32, count: u32) {
     }
 }
 
-/// The server's memory in MiB, without mapped files.
-fn memory_mib(world: &mut World, id: NodeId) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", world.pid(id).unwrap())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
-    line.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() >> 10
-}
-
 /// The pause is longer than any buffer allows, so the missing entries are read from the disks of the others when the
 /// server catches up.
 #[tokio::test(flavor = "multi_thread")]
@@ -36,10 +26,10 @@ async fn a_paused_follower_costs_the_others_no_memory_and_catches_up() {
     let paused = world.others(&[leader])[0];
     let client = world.client_among(&[leader]).await;
     write(&client, 0, 400).await;
-    let before = memory_mib(&mut world, leader);
+    let before = world.memory_mib(leader);
     world.pause(paused).unwrap();
     write(&client, 1, 800).await;
-    let after = memory_mib(&mut world, leader);
+    let after = world.memory_mib(leader);
     assert!(after <= before + ALLOWED_MIB, "{before} MiB became {after} MiB while 200 MiB were written");
     world.resume(paused).unwrap();
     world.agree(&world.ids()).await;

@@ -3,17 +3,14 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
-use connectrpc::Protocol;
-use connectrpc::client::{CallOptions, ClientConfig, Http2Connection, SharedHttp2Connection};
-use raftmap::local_cluster::{CLIENT, free_loopback_addresses};
-use raftmap::tls::config::{Credentials, TlsFiles};
+use connectrpc::client::{CallOptions, SharedHttp2Connection};
+use raftmap::local_cluster::free_loopback_addresses;
 use raftmap_proto::v1;
 use raftmap_raft::NodeId;
 use serde_json::Value;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::dial::Dial;
 use crate::support::{TEST_TIMEOUT, World, soon, until};
 
 /// The trace and span of the caller.
@@ -79,20 +76,8 @@ impl Collected {
     }
 
     async fn map(&self, server: NodeId) -> v1::MapClient<SharedHttp2Connection> {
-        let certs = self.world.certs_dir();
-        let files = TlsFiles {
-            ca: certs.join("ca.pem"),
-            certificate: certs.join(format!("{CLIENT}.pem")),
-            key: certs.join(format!("{CLIENT}.key")),
-        };
-        let tls = Credentials::load(&files).unwrap().dialler().unwrap();
-        let uri: http::Uri = format!("https://{}", self.world.client_address(server)).parse().unwrap();
-        let address = self.world.client_address(server).parse().unwrap();
-        let connection =
-            Http2Connection::builder().connect_with_connector(Dial::new(address, &tls), uri.clone());
-        let connection = connection.await.unwrap().shared(1);
-        let config = ClientConfig::new(uri).with_protocol(Protocol::Grpc).with_default_timeout(TEST_TIMEOUT);
-        v1::MapClient::new(connection, config)
+        let (connection, config) = self.world.grpc(server).await;
+        v1::MapClient::new(connection, config.with_default_timeout(TEST_TIMEOUT))
     }
 
     /// Waits until exactly these spans of these servers have arrived, and returns the ID of the request's span.

@@ -1,5 +1,6 @@
 //! Code that all end-to-end tests share.
 
+pub(crate) mod dialing;
 pub(crate) mod load;
 pub(crate) mod segments;
 #[path = "../../../../raftmap/tests/embedded/wait.rs"]

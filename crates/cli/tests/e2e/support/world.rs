@@ -189,6 +189,13 @@ impl World {
         until(&what, async || self.status(id).await.filter(|status| condition(status))).await
     }
 
+    /// A server's memory, without mapped files.
+    pub(crate) fn memory_mib(&mut self, id: NodeId) -> u64 {
+        let status = fs::read_to_string(format!("/proc/{}/status", self.pid(id).unwrap())).unwrap();
+        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:")).unwrap();
+        line.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() >> 10
+    }
+
     /// The page of a server's metrics.
     pub(crate) async fn metrics(&self, id: NodeId) -> String {
         let member = self.plan().members.iter().find(|member| member.id == id).unwrap();
