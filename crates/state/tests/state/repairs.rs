@@ -4,14 +4,13 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use raftmap_state::live::Body;
 use raftmap_state::{
     DiskEngine, DiskOptions, Engine, LEVEL, LEVEL_OF_HEADS, Loss, MapName, Repair, WriteRequest,
     awaiting_repairs,
 };
 use tempfile::TempDir;
 
-use crate::common::{Server, bytes, content_digest, delete, put, timeless};
+use crate::common::{Server, bytes, content_digest, delete, put};
 use crate::versioned;
 
 struct Disk {

@@ -9,7 +9,7 @@ use raftmap_state::{
     TimeOffset, Watch, Watcher,
 };
 
-use crate::common::{Server, at, bytes, condition, open, put_with_ttl, timeless, txn, write};
+use crate::common::{Server, at, bytes, condition, open, put_with_ttl, txn, write};
 use crate::snapshots::{chunks_of, install};
 
 const LATER: TimeOffset = TimeOffset(1_000_000);

@@ -12,7 +12,7 @@ use raftmap_state::{
     StateMachine, shadow,
 };
 
-use crate::common::{Server, at, content_digest, delete, open, put, scan_all, timeless, write};
+use crate::common::{Server, at, content_digest, delete, open, put, scan_all, write};
 use crate::crash::copy;
 use crate::snapshots::{chunks_of, install};
 use crate::versioned;
