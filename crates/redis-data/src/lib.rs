@@ -18,7 +18,6 @@
 //! | `number`, `decimal`, `glob`, `codec` | floating-point numbers, decimal sums, pattern matching, byte strings |
 #![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "only the other Redis crates use this one")]
 
-pub mod codec;
 pub mod collection;
 pub mod command;
 mod decimal;
@@ -35,3 +34,5 @@ pub mod request;
 pub mod source;
 pub mod timers;
 pub mod topic;
+
+pub use raftmap_state::redis::codec;

@@ -5,6 +5,8 @@
 
 use bytes::Bytes;
 
+use crate::format::redis::header::Head;
+use crate::format::redis::kind::{Type, parse_any_header};
 use crate::model::invalid_request::InvalidRequest;
 use crate::model::request::{Operation, WriteRequest};
 
@@ -17,9 +19,6 @@ const IMPORT_MARK: &[u8] = b"\0import ";
 const IMPORT_DIGITS: usize = 16;
 /// Such a key is only longer than its final key up to about this size, because the cluster limits keys.
 const SHORT_KEY_BYTES: usize = 200;
-
-/// Where a stream's header has its length, and the number of groups that it has ever had.
-const STREAM_COUNTS_AT: [usize; 2] = [16, 88];
 
 /// Whether this is the key of a timer or a receipt.
 pub fn is_timer(key: &[u8]) -> bool {
@@ -39,26 +38,19 @@ pub fn is_import_key(key: &[u8]) -> bool {
         .is_some_and(|(rest, digits)| rest.ends_with(IMPORT_MARK) && digits.iter().all(u8::is_ascii_hexdigit))
 }
 
-/// The type and the layout with which the value of a collection begins.
-fn type_and_layout(value: &[u8]) -> Option<(&[u8; 4], u8)> {
-    match value.strip_prefix(b"\0raftmap ")?.split_first_chunk::<4>()? {
-        (kind @ (b"hash" | b"set " | b"zset" | b"list" | b"strm"), [b' ', layout @ b'1'..=b'9', 0, ..]) => {
-            Some((kind, *layout))
-        }
-        _ => None,
-    }
-}
-
 /// Whether the Redis port takes this value for a collection.
 pub fn is_collection(value: &[u8]) -> bool {
-    type_and_layout(value).is_some()
+    parse_any_header(value).is_some()
 }
 
 /// Whether this value is the header of a collection whose content is in the elements of its key.
 pub fn needs_elements(value: &[u8]) -> bool {
-    match type_and_layout(value) {
-        None | Some((_, b'1')) => false,
-        Some((b"strm", _)) => STREAM_COUNTS_AT.iter().any(|at| value.get(*at..at + 8) != Some(&[0; 8][..])),
+    match parse_any_header(value) {
+        None | Some((_, false)) => false,
+        // A stream has no rows if it is empty, and has never had a group.
+        Some((Type::Stream, _)) => {
+            !matches!(Head::decode(value), Some((Head { len: 0, next_number: 0, .. }, _)))
+        }
         Some(_) => true,
     }
 }

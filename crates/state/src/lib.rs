@@ -67,7 +67,7 @@ pub use engine::{
 pub use error::{EngineError, StateError};
 pub use format::{DecodeError, ELEMENT_NAME_BYTES_MAX};
 #[doc(hidden)]
-pub use format::{RequestBytes, decode_result, encode_result};
+pub use format::{RequestBytes, decode_result, encode_result, redis};
 #[doc(hidden)]
 pub use large::{PackedTxn, Staging};
 #[doc(hidden)]

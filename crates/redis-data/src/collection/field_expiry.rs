@@ -1,14 +1,12 @@
 //! The expiry times of the fields of a hash. Each has two rows: one by its field, and one in the order of time.
 
 use bytes::{Buf, Bytes};
+use raftmap_state::redis::row::{BY_FIELD, BY_TIME};
 
 use super::large::{Large, digest_of};
 use super::rows::one_step;
 use super::{Collection, Form};
 use crate::memory::meter;
-
-pub(super) const BY_FIELD: u8 = 1;
-pub(super) const BY_TIME: u8 = 2;
 
 pub(super) fn field_row(digest: u128) -> Bytes {
     [&[BY_FIELD][..], &digest.to_be_bytes()].concat().into()

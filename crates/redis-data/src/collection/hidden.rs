@@ -12,34 +12,15 @@
 //!
 //! The ranges are sorted, and do not overlap. Each includes its start, but not its end.
 
-use bytes::{BufMut, Bytes};
+use bytes::Bytes;
+use raftmap_state::redis::header::Hidden;
 
-use super::large::{Hidden, Large};
+use super::large::Large;
 use super::ranks::LAST_POSITION;
 use super::rows::{REMOVED_MAX, after, one_step};
-use crate::codec::{put_bytes, put_len, take_bytes, take_count, take_each};
 use crate::source::Pairs;
 
 impl Large {
-    /// Encodes the ranges, for the value of the set's key.
-    pub(super) fn put_hidden(&self, out: &mut Vec<u8>) {
-        put_len(out, self.hidden.len());
-        for Hidden { start, end, len } in &self.hidden {
-            put_bytes(out, start);
-            put_bytes(out, end);
-            out.put_u64_le(*len as u64);
-        }
-    }
-
-    /// Decodes what [`Self::put_hidden`] has written.
-    pub(super) fn take_hidden(&mut self, rest: &mut Bytes) -> Option<()> {
-        let take = |rest: &mut Bytes| {
-            Some(Hidden { start: take_bytes(rest)?, end: take_bytes(rest)?, len: take_count(rest)? })
-        };
-        self.hidden = take_each(rest, take)?;
-        Some(())
-    }
-
     /// The index of the range that hides a position.
     pub(super) fn hidden_at(&self, position: &[u8]) -> Option<usize> {
         let index = self.hidden.partition_point(|hidden| hidden.end <= position);

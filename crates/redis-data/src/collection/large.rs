@@ -5,17 +5,16 @@
 
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use raftmap_state::redis::header::{self, Hidden};
+use raftmap_state::redis::row::ITEMS;
 
 use super::kind::{DUE_NOW, Forms, Kind, Layout, Type};
 use super::ranks::{LAST_POSITION, Ranks};
 use super::rows::{Encoded, Rows};
 use super::score::{position, score_at};
-use crate::codec::{take_count, take_u64};
 use crate::source::Pairs;
 
-/// The first byte of the rows of elements, and the end of their range.
-pub(super) const ELEMENTS: u8 = 0;
-const END: &[u8] = &[ELEMENTS + 1];
+const END: &[u8] = &[ITEMS + 1];
 /// A cursor has the highest bits of a digest. Some clients can only store integers up to 2⁵³.
 const CURSOR_SHIFT: u32 = u128::BITS - 52;
 /// In the row of a long member, this replaces the length of the name.
@@ -41,21 +40,13 @@ pub(super) enum Element {
     Long { position: Bytes },
 }
 
-/// A range of positions with `len` removed members, and no others.
-#[derive(Clone)]
-pub(super) struct Hidden {
-    pub(super) start: Bytes,
-    pub(super) end: Bytes,
-    pub(super) len: usize,
-}
-
 /// A cryptographic hash, so that no client can find two names with the same row.
 pub(super) fn digest_of(name: &[u8]) -> u128 {
     digest(&SHA256, name).as_ref().get_u128()
 }
 
 pub(super) fn row_name(digest: u128) -> Bytes {
-    [&[ELEMENTS][..], &digest.to_be_bytes()].concat().into()
+    [&[ITEMS][..], &digest.to_be_bytes()].concat().into()
 }
 
 pub(super) fn digest_in(row_name: &[u8]) -> u128 {
@@ -104,21 +95,20 @@ impl Large {
         Self { may_add_long: forms == Forms::All, ..Self::default() }
     }
 
-    /// Decodes a value after its header.
+    /// Decodes the value of a key.
     pub(super) fn decode(
         kind: Kind,
         layout: Layout,
-        mut rest: Bytes,
+        value: &Bytes,
         rows: Rows,
         forms: Forms,
     ) -> Option<Self> {
         let has_long = layout == Layout::Unlimited;
-        let mut large = Self { len: take_count(&mut rest)?, rows, has_long, ..Self::new(forms) };
+        let mut large = Self { len: header::len(value)?, rows, has_long, ..Self::new(forms) };
         if layout.is_extended() {
-            let _due_ms = take_u64(&mut rest)?;
             match kind {
-                Kind::Hash => large.expiring = take_count(&mut rest)?,
-                Kind::Set | Kind::SortedSet => large.take_hidden(&mut rest)?,
+                Kind::Hash => large.expiring = header::expiring_fields(value)?,
+                Kind::Set | Kind::SortedSet => large.hidden = header::hidden_ranges(value)?,
             }
         }
         Some(large)
@@ -127,17 +117,15 @@ impl Large {
     pub(super) fn encode(&mut self, kind: Kind) -> Encoded {
         self.ranks.levels.write(&mut self.rows);
         let due_ms = self.due_ms();
-        if due_ms.is_none() && !self.has_long {
-            let mut out = Type::Collection(kind).header(Layout::Rows);
-            out.put_u64_le(self.len as u64);
-            return self.rows.encode(out);
-        }
-        let mut out = Type::Collection(kind).extended_header(self.has_long, self.len, due_ms);
-        match kind {
-            Kind::Hash => out.put_u64_le(self.expiring as u64),
-            Kind::Set | Kind::SortedSet => self.put_hidden(&mut out),
-        }
-        self.rows.encode(out)
+        self.rows.encode(match kind {
+            _ if due_ms.is_none() && !self.has_long => {
+                header::start(Type::Collection(kind), Layout::Rows, self.len, None)
+            }
+            Kind::Hash => header::encode_hash(self.len, due_ms, self.expiring),
+            Kind::Set | Kind::SortedSet => {
+                header::encode_sorted_set(self.len, due_ms, &self.hidden, self.has_long)
+            }
+        })
     }
 
     pub(super) fn due_ms(&self) -> Option<u64> {
@@ -207,7 +195,7 @@ impl Large {
             let links = self.links((&[], LAST_POSITION), false);
             return Box::new(links.map(|(position, link)| self.member(&position, &link)));
         }
-        let rows = self.rows.range(&[ELEMENTS], END, false);
+        let rows = self.rows.range(&[ITEMS], END, false);
         Box::new(rows.map(|(name, row)| self.pair(digest_in(&name), Element::decode(row))))
     }
 

@@ -8,6 +8,7 @@
 //! So where a stem has such members, new ones are stored likewise, and longer ones get a stem of 16 KiB.
 
 use bytes::{Buf, Bytes};
+use raftmap_state::redis::row::LONG_MEMBERS;
 
 use super::label::Label;
 use super::large::{Element, Large, digest_of, row_name};
@@ -17,8 +18,6 @@ use super::score::{SORTED_MEMBER_BYTES_MAX, position, score_at};
 
 /// A longer member is long, and its stem has this many of its bytes.
 const SHORT_BYTES_MAX: usize = 128;
-/// The first byte of the rows of long members. Those of the ranks come before it.
-const LONG_MEMBERS: u8 = 5;
 /// If no label is free, at least this many members on each side get new ones.
 const SPREAD_MIN: usize = 32;
 

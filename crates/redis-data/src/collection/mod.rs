@@ -11,7 +11,6 @@
 
 mod field_expiry;
 mod hidden;
-mod kind;
 mod label;
 mod large;
 mod list;
@@ -20,7 +19,6 @@ mod random;
 mod ranks;
 mod rows;
 pub(crate) mod saved_hash;
-mod score;
 mod skipped;
 mod sorted;
 mod stream;
@@ -28,10 +26,12 @@ mod structure;
 
 use bytes::Bytes;
 use indexmap::IndexMap;
+pub(crate) use raftmap_state::redis::header::due_ms;
+use raftmap_state::redis::{kind, score};
 use raftmap_state::{ElementChanges, WHOLE_HASH_BYTES_MAX};
 
 pub use self::kind::Type;
-pub(crate) use self::kind::{Forms, HEADER_BYTES, due_ms};
+pub(crate) use self::kind::{Forms, HEADER_BYTES};
 pub use self::kind::{Kind, needs_large_writes, needs_queues};
 use self::kind::{Layout, parse_header};
 use self::large::{Large, digest_of};
@@ -100,7 +100,7 @@ impl Collection {
                 Form::Small(small)
             }
             _ => Form::Large(
-                Large::decode(kind, layout, rest, Rows::stored(stored)?, forms).ok_or(WRONG_TYPE)?.into(),
+                Large::decode(kind, layout, value, Rows::stored(stored)?, forms).ok_or(WRONG_TYPE)?.into(),
             ),
         };
         Ok(Self { form, ..Self::new(kind, forms) })
@@ -110,7 +110,7 @@ impl Collection {
     pub(crate) fn encode(&mut self) -> Encoded {
         match &mut self.form {
             Form::Small(small) => {
-                let mut out = Type::Collection(self.kind).header(Layout::Inline);
+                let mut out = Type::Collection(self.kind).header(Layout::Inline).to_vec();
                 out.reserve(small.bytes);
                 small
                     .elements

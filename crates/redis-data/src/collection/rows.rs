@@ -10,7 +10,6 @@ use raftmap_state::{ElementChanges, ElementsId};
 
 use super::kind::DUE_NOW;
 use super::skipped::Skipped;
-use crate::codec::{put_bytes, put_len, take_bytes, take_each};
 use crate::memory::{memory_of_rows, meter};
 use crate::refusal::Refusal;
 use crate::source::{Pairs, Source};
@@ -236,16 +235,6 @@ impl Rows {
             self.garbage.extend(rest);
             step.into_iter().for_each(|name| self.remove(name));
         }
-    }
-
-    pub(super) fn put_garbage(&self, out: &mut Vec<u8>) {
-        put_len(out, self.garbage.len());
-        self.garbage.iter().flat_map(|(start, end)| [start, end]).for_each(|name| put_bytes(out, name));
-    }
-
-    pub(super) fn take_garbage(&mut self, rest: &mut Bytes) -> Option<()> {
-        self.garbage = take_each(rest, |rest| take_bytes(rest).zip(take_bytes(rest)))?;
-        Some(())
     }
 
     /// The key's `value` with the changes since the last call, for the transaction. They stay visible here.

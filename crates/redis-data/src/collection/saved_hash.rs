@@ -1,11 +1,13 @@
 //! Tells whether a hash differs from an earlier state only in its layout, or by fields that have expired or were renewed.
 
 use bytes::{Buf, Bytes};
+use raftmap_state::redis::header::{self, due_ms};
+use raftmap_state::redis::row::{BY_FIELD, BY_TIME, ITEMS};
 use raftmap_state::{DiskEngine, ElementView, ElementsId, MapName, Reader, Record, StateError};
 
-use super::field_expiry::{BY_FIELD, BY_TIME, field_row, time_row};
-use super::kind::{HEADER_BYTES, Kind, Layout, Type, due_ms, parse_header};
-use super::large::{ELEMENTS, Element, digest_in, digest_of, row_name};
+use super::field_expiry::{field_row, time_row};
+use super::kind::{HEADER_BYTES, Kind, Layout, Type, parse_header};
+use super::large::{Element, digest_in, digest_of, row_name};
 use crate::codec::{take_bytes, take_u64};
 
 /// The earlier state. It sees the later one piece by piece, and keeps none of it.
@@ -42,7 +44,7 @@ impl SavedHash {
         }
         let view = state.open_element_view()?;
         let Some((_, Some(elements))) = view.get(view.map(map)?, key)? else { return Ok(None) };
-        let mut live = take_u64(&mut value.slice(HEADER_BYTES..)).unwrap_or(0);
+        let mut live = header::len(value).unwrap_or(0) as u64;
         for expired in view.elements(elements, (&[BY_TIME], &time_row(now_ms.saturating_add(1), 0)), false)? {
             live = expired.map(|_| live.saturating_sub(1))?;
         }
@@ -88,7 +90,7 @@ impl SavedHash {
     /// # Errors
     /// If the earlier state cannot be read.
     pub fn see_element(&mut self, name: &[u8], mut value: Bytes) -> Result<(), StateError> {
-        let Some(kind @ (ELEMENTS | BY_FIELD)) = name.first().copied().filter(|_| !self.differs) else {
+        let Some(kind @ (ITEMS | BY_FIELD)) = name.first().copied().filter(|_| !self.differs) else {
             return Ok(());
         };
         let saved_time = self.view.element(self.elements, &field_row(digest_in(name)))?;
@@ -97,7 +99,7 @@ impl SavedHash {
         if saved_ms <= self.now_ms {
             return Ok(());
         }
-        if kind == ELEMENTS {
+        if kind == ITEMS {
             self.seen += 1;
             self.differs = self.view.element(self.elements, name)? != Some(value);
         } else {

@@ -12,6 +12,7 @@ mod elements;
 mod head;
 pub(crate) mod layout;
 mod operation;
+pub mod redis;
 mod row;
 mod stage;
 pub(crate) mod table;

@@ -15,6 +15,9 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use super::overlay::Overlay;
 use crate::engine::{Engine, Row, Snapshot};
 use crate::error::{EngineError, StateError};
+use crate::format::redis::codec::LENGTH_BYTES;
+use crate::format::redis::header::{self, LEN_END};
+use crate::format::redis::kind::{HEADER_BYTES, Kind, Layout, Type, parse_header};
 use crate::format::{MapRow, table};
 use crate::model::level::LEVEL_OF_LARGE_WRITES;
 use crate::model::request::Expected;
@@ -22,15 +25,11 @@ use crate::model::request::Expected;
 /// The size of the largest hash that reads return as one value, in bytes.
 pub const WHOLE_HASH_BYTES_MAX: usize = 1 << 20;
 
-/// How the value of a hash begins if its fields follow, and if they are elements.
-const WHOLE: &[u8] = b"\0raftmap hash 1\0";
-const HEADER: &[u8] = b"\0raftmap hash 2\0";
-/// The size of the length of a field's name or value.
-const LENGTH_BYTES: usize = size_of::<u32>();
+const HASH: Type = Type::Collection(Kind::Hash);
 
 /// The limits of a small hash.
 const SMALL_FIELDS_MAX: u64 = 128;
-pub(crate) const SMALL_BYTES_MAX: usize = WHOLE.len() + (8 << 10);
+pub(crate) const SMALL_BYTES_MAX: usize = HEADER_BYTES + (8 << 10);
 /// How much a [`Joiner`] reads of hashes that turn out not to be small. A header does not have the size.
 const DISCARDED_BYTES_MAX: u64 = 32 << 20;
 
@@ -96,12 +95,12 @@ impl Joiner {
 
 /// Whether a condition compares the value with the fields of a hash.
 pub(crate) fn is_expected(expected: &Expected) -> bool {
-    matches!(expected, Expected::Value(value) if value.starts_with(WHOLE))
+    matches!(expected, Expected::Value(value) if value.starts_with(HASH.header(Layout::Inline)))
 }
 
 /// Whether an encoded row has the header of a hash that may be small. Other rows are rarely decoded.
 pub(crate) fn may_be_small(row: &Bytes) -> bool {
-    has_few_fields(&row[row.len().saturating_sub(HEADER.len() + size_of::<u64>())..])
+    has_few_fields(&row[row.len().saturating_sub(LEN_END)..])
         && MapRow::decode(row.clone()).is_ok_and(|row| row.elements.is_some() && has_few_fields(&row.value))
 }
 
@@ -110,7 +109,8 @@ fn has_few_fields(value: &[u8]) -> bool {
 }
 
 fn field_count(value: &[u8]) -> Option<u64> {
-    value.strip_prefix(HEADER)?.try_into().ok().map(u64::from_le_bytes)
+    let is_plain_hash = value.len() == LEN_END && parse_header(value) == Some((HASH, Layout::Rows));
+    header::len(value).filter(|_| is_plain_hash).map(|len| len as u64)
 }
 
 /// The result of [`join`].
@@ -129,11 +129,11 @@ pub(crate) fn join<R: Iterator<Item = Result<Row, EngineError>>>(
     bytes_max: usize,
     elements: impl FnOnce() -> R,
 ) -> Result<Joined, StateError> {
-    let fields_max = (bytes_max.saturating_sub(WHOLE.len()) / (2 * LENGTH_BYTES)) as u64;
+    let fields_max = (bytes_max.saturating_sub(HEADER_BYTES) / (2 * LENGTH_BYTES)) as u64;
     let Some(fields) = field_count(value).filter(|fields| *fields <= fields_max) else {
         return Ok(Joined::No { read_bytes: 0 });
     };
-    let (mut whole, mut found, mut read_bytes) = (BytesMut::from(WHOLE), 0, 0);
+    let (mut whole, mut found, mut read_bytes) = (BytesMut::from(HASH.header(Layout::Inline)), 0, 0);
     for row in elements() {
         let element = MapRow::decode(row?.1)?.value;
         read_bytes += element.len() as u64;

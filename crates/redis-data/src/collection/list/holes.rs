@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::{Buf, Bytes};
+use raftmap_state::redis::row::HOLES;
 
 use crate::collection::rows::Rows;
 
-/// The first byte of the rows of holes.
-const HOLES: u8 = 1;
 /// A row has the bits of a *block* of this many positions. A block without holes has no row.
 pub(super) const BLOCK_LEN: u64 = WORDS as u64 * WORD_LEN;
 const WORDS: usize = 64;

@@ -44,7 +44,7 @@ impl List {
         let mut rest = value.slice(HEADER_BYTES..);
         let form = match layout {
             Layout::Inline => Form::Small(std::iter::from_fn(|| take_bytes(&mut rest)).collect()),
-            _ => Form::Large(Runs::decode(layout, rest, Rows::stored(stored)?).ok_or(WRONG_TYPE)?),
+            _ => Form::Large(Runs::decode(value, Rows::stored(stored)?).ok_or(WRONG_TYPE)?),
         };
         Ok(Self { form, is_changed: false })
     }
@@ -53,7 +53,7 @@ impl List {
     pub(crate) fn encode(&mut self) -> Encoded {
         match &mut self.form {
             Form::Small(items) => {
-                let mut out = Type::List.header(Layout::Inline);
+                let mut out = Type::List.header(Layout::Inline).to_vec();
                 out.reserve(small_bytes(items));
                 items.iter().for_each(|item| put_bytes(&mut out, item));
                 Encoded::Value(out.into())

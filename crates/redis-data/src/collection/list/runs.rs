@@ -6,11 +6,11 @@
 
 use std::ops::Range;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, Bytes};
+use raftmap_state::redis::header::{ListHeader, Run, encode_list, len_of};
 
 use super::holes::{self, BLOCK_LEN, Positions};
-use crate::codec::{put_len, take_count, take_each, take_u64};
-use crate::collection::kind::{DUE_NOW, Forms, Layout, Type};
+use crate::collection::kind::{DUE_NOW, Forms};
 use crate::collection::rows::{Encoded, REMOVED_MAX, Rows, STEP_ROWS};
 
 /// Above this number of runs, short ones are joined.
@@ -24,14 +24,6 @@ const ITEM_BYTES: usize = 32;
 const POINT_READS: usize = 8;
 
 pub(crate) type Items<'a> = Box<dyn Iterator<Item = Bytes> + 'a>;
-
-/// Its first and its last position are items.
-#[derive(Clone)]
-struct Run {
-    positions: Positions,
-    /// The number of items.
-    len: usize,
-}
 
 #[derive(Default)]
 pub(super) struct Runs {
@@ -57,39 +49,25 @@ fn position_of(name: &[u8]) -> u64 {
     name.get(1..).unwrap_or_default().try_get_u64().unwrap_or(0)
 }
 
-fn len_of(run: &Positions) -> usize {
-    usize::try_from(run.end.saturating_sub(run.start)).unwrap_or(usize::MAX)
+/// The position of an item that exists.
+fn item_position(run: &Run, rows: &Rows, index: usize) -> u64 {
+    let (Range { start, end }, later) = (run.positions.clone(), run.len - 1 - index);
+    if index == 0 || !run.has_holes() {
+        start + index as u64
+    } else if later == 0 {
+        end - 1
+    } else {
+        holes::nth_item(rows, start..end, later < index, later.min(index)).unwrap_or(start)
+    }
 }
 
-impl Run {
-    fn dense(positions: Positions) -> Self {
-        Self { len: len_of(&positions), positions }
-    }
-
-    fn has_holes(&self) -> bool {
-        self.len < len_of(&self.positions)
-    }
-
-    /// The position of an item that exists.
-    fn position(&self, rows: &Rows, index: usize) -> u64 {
-        let (Range { start, end }, later) = (self.positions.clone(), self.len - 1 - index);
-        if index == 0 || !self.has_holes() {
-            start + index as u64
-        } else if later == 0 {
-            end - 1
-        } else {
-            holes::nth_item(rows, start..end, later < index, later.min(index)).unwrap_or(start)
-        }
-    }
-
-    /// The part with these indexes, as far as they exist.
-    fn part(&self, rows: &Rows, indexes: Range<usize>) -> Option<Self> {
-        let (start, end) = (indexes.start, indexes.end.min(self.len));
-        (start < end).then(|| Self {
-            positions: self.position(rows, start)..self.position(rows, end - 1) + 1,
-            len: end - start,
-        })
-    }
+/// The part with these indexes, as far as they exist.
+fn part_of(run: &Run, rows: &Rows, indexes: Range<usize>) -> Option<Run> {
+    let (start, end) = (indexes.start, indexes.end.min(run.len));
+    (start < end).then(|| Run {
+        positions: item_position(run, rows, start)..item_position(run, rows, end - 1) + 1,
+        len: end - start,
+    })
 }
 
 /// Appends items, as a part of the last run if they continue it.
@@ -104,44 +82,18 @@ fn append(runs: &mut Vec<Run>, more: Run) {
 }
 
 impl Runs {
-    /// Decodes a value after its header.
-    pub(super) fn decode(layout: Layout, mut rest: Bytes, mut rows: Rows) -> Option<Self> {
-        let (len, _due_ms, has_holes) =
-            (take_count(&mut rest)?, take_u64(&mut rest)?, layout == Layout::Unlimited);
-        let positions = |rest: &mut Bytes| Some(take_u64(rest)?..take_u64(rest)?);
-        let run = |rest: &mut Bytes| {
-            let positions = positions(rest).filter(|run| run.start > 0)?;
-            let len = if has_holes { take_count(rest)? } else { len_of(&positions) };
-            (1..=len_of(&positions)).contains(&len).then_some(Run { positions, len })
-        };
-        let runs = take_each(&mut rest, run)?;
-        rows.take_garbage(&mut rest)?;
-        let unswept = if has_holes { positions(&mut rest)? } else { 0..0 };
+    pub(super) fn decode(value: &Bytes, mut rows: Rows) -> Option<Self> {
+        let ListHeader { len, runs, garbage, unswept } = ListHeader::decode(value)?;
+        rows.garbage = garbage;
         // Any client of the map can write such a value.
+        let is_valid = |run: &Run| run.positions.start > 0 && (1..=len_of(&run.positions)).contains(&run.len);
         let sum = runs.iter().try_fold(0_usize, |sum, run| sum.checked_add(run.len));
-        (sum == Some(len) && len <= u32::MAX as usize * 256).then_some(Self {
-            runs,
-            rows,
-            unswept,
-            moved_bytes: 0,
-        })
+        let are_valid = runs.iter().all(is_valid) && sum == Some(len) && len <= u32::MAX as usize * 256;
+        are_valid.then_some(Self { runs, rows, unswept: unswept?, moved_bytes: 0 })
     }
 
     pub(super) fn encode(&mut self) -> Encoded {
-        let has_holes = !self.unswept.is_empty() || self.runs.iter().any(Run::has_holes);
-        let mut out = Type::List.extended_header(has_holes, self.len(), self.due_ms());
-        put_len(&mut out, self.runs.len());
-        for Run { positions, len } in &self.runs {
-            let numbers =
-                [positions.start, positions.end].into_iter().chain(has_holes.then_some(*len as u64));
-            numbers.for_each(|number| out.put_u64_le(number));
-        }
-        self.rows.put_garbage(&mut out);
-        if has_holes {
-            out.put_u64_le(self.unswept.start);
-            out.put_u64_le(self.unswept.end);
-        }
-        self.rows.encode(out)
+        self.rows.encode(encode_list(self.due_ms(), &self.runs, &self.rows.garbage, &self.unswept))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -166,9 +118,11 @@ impl Runs {
     fn parts(&self, indexes: Range<usize>) -> Vec<Run> {
         let (mut found, mut first) = (Vec::new(), 0);
         for run in &self.runs {
-            found.extend(
-                run.part(&self.rows, indexes.start.saturating_sub(first)..indexes.end.saturating_sub(first)),
-            );
+            found.extend(part_of(
+                run,
+                &self.rows,
+                indexes.start.saturating_sub(first)..indexes.end.saturating_sub(first),
+            ));
             first += run.len;
         }
         found
@@ -228,8 +182,9 @@ impl Runs {
         while let Some(run) = self.runs.get(nth).filter(|run| run.len <= index) {
             (index, nth) = (index - run.len, nth + 1);
         }
-        let halves =
-            |run: &Run| Some([run.part(&self.rows, 0..index)?, run.part(&self.rows, index..run.len)?]);
+        let halves = |run: &Run| {
+            Some([part_of(run, &self.rows, 0..index)?, part_of(run, &self.rows, index..run.len)?])
+        };
         let Some([first, second]) = self.runs.get(nth).and_then(halves) else { return nth };
         self.free(first.positions.end..second.positions.start, true, SHORT_LEN);
         self.runs.splice(nth..=nth, [first, second]);
@@ -287,8 +242,8 @@ impl Runs {
             // `rest` begins with the item `first`. The positions before `done` are dealt with.
             let (mut rest, mut done, run_end) = (run.clone(), run.positions.start, first + run.len);
             while let Some(&(start, end)) = kept.peek()
-                && let Some(from_start) = rest.part(&self.rows, start.saturating_sub(first)..rest.len)
-                && let Some(mut part) = from_start.part(&self.rows, 0..end - start.max(first))
+                && let Some(from_start) = part_of(&rest, &self.rows, start.saturating_sub(first)..rest.len)
+                && let Some(mut part) = part_of(&from_start, &self.rows, 0..end - start.max(first))
             {
                 (rest, first) = (from_start, start.max(first));
                 let gone = done..part.positions.start;
@@ -332,7 +287,7 @@ impl Runs {
                 };
                 let items = moves.then(|| self.read(run.clone(), false).take_while(fits));
                 let items: Vec<_> = items.into_iter().flatten().collect();
-                let (rest, start) = (run.part(&self.rows, items.len()..run.len), next);
+                let (rest, start) = (part_of(run, &self.rows, items.len()..run.len), next);
                 let moved_end = rest.as_ref().map_or(run.positions.end, |rest| rest.positions.start);
                 self.free(run.positions.start..moved_end, run.has_holes(), items.len());
                 for item in items {

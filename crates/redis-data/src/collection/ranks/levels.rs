@@ -12,14 +12,14 @@ use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use bytes::Bytes;
+use raftmap_state::redis::row::{ORDER, TOP_RANKS};
+pub(crate) use raftmap_state::redis::score::LAST_POSITION;
 
 use crate::collection::rows::Rows;
 use crate::source::Pairs;
 
 /// The highest level. It has about 30 rows for a million members.
-pub(in crate::collection) const TOP: u8 = 3;
-/// The first byte of the rows of level 0. The rows of fields come before it.
-const FIRST_PREFIX: u8 = 1;
+pub(in crate::collection) const TOP: u8 = TOP_RANKS - ORDER;
 
 /// Loading the counts for this many members takes about as long as one change without them.
 const MEMBERS_PER_CHANGE: usize = 1024;
@@ -30,9 +30,6 @@ const MEMBERS_PER_CHANGE_OF_LEVEL_0: usize = 32;
 const LOADED_MEMBERS_MAX: usize = 1 << 14;
 /// The memory for a loaded row, besides its position.
 const ROW_BYTES: usize = 96;
-
-/// Sorts after all positions, because no score has this encoding.
-pub(crate) const LAST_POSITION: &[u8] = &[0xff; 8];
 
 /// The copies for one set at one revision. Without them, all methods use the rows.
 #[derive(Default)]
@@ -55,7 +52,7 @@ struct Count {
 }
 
 fn row_name(level: u8, position: &[u8]) -> Bytes {
-    [&[FIRST_PREFIX + level], position].concat().into()
+    [&[ORDER + level], position].concat().into()
 }
 
 pub(in crate::collection) fn link_at(rows: &Rows, position: &[u8]) -> Bytes {

@@ -4,17 +4,15 @@
 use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes};
+use raftmap_state::redis::header::DeletedConsumer;
+use raftmap_state::redis::row::{GROUPS, OF_GROUPS};
 
-use super::deleted::DeletedConsumer;
 use super::id::StreamId;
 use super::{Stream, id_of};
 use crate::codec::{take_count, take_u64};
 use crate::collection::kind::Forms;
 use crate::collection::rows::{after, one_step};
 
-/// The first byte of the rows of groups, and of what belongs to them.
-const GROUPS: u8 = 1;
-const OF_GROUPS: u8 = 2;
 /// The byte after the number of a group.
 const CONSUMERS: u8 = 0;
 const PENDING: u8 = 1;

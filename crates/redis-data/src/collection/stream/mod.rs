@@ -1,23 +1,20 @@
 //! Streams. Each entry is a row, named by its ID. A stream exists even without entries.
 
-mod deleted;
 mod groups;
 pub(super) mod id;
 
 use std::ops::RangeInclusive;
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::Bytes;
+use raftmap_state::redis::header::{DeletedConsumer, Head, StreamRemovals};
+use raftmap_state::redis::row::ITEMS;
 
-use self::deleted::DeletedConsumer;
 pub(crate) use self::groups::{Consumer, Group, Pending};
 use self::id::StreamId;
-use super::kind::{DUE_NOW, HEADER_BYTES, Type, needs_large_writes};
+use super::kind::DUE_NOW;
 use super::rows::{Encoded, REMOVED_MAX, Rows, Stored, after};
-use crate::codec::{encode_all, put_len, take_all, take_count, take_each, take_u64};
+use crate::codec::{encode_all, take_all};
 use crate::refusal::{Refusal, WRONG_TYPE};
-
-/// The first byte of the rows of entries.
-const ENTRIES: u8 = 0;
 
 /// An ID, and alternating fields and values.
 pub(crate) type Entry = (StreamId, Vec<Bytes>);
@@ -40,24 +37,8 @@ pub(crate) struct Stream {
     is_changed: bool,
 }
 
-/// What the value of the key holds.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Head {
-    pub(crate) len: usize,
-    /// That of the first entry; 0 without entries. Rows before it are garbage.
-    pub(crate) first_id: StreamId,
-    /// The highest ID that it has had.
-    pub(crate) last_id: StreamId,
-    /// The highest ID that `XDEL` has deleted.
-    pub(crate) max_deleted_id: StreamId,
-    /// The number of entries that were ever added.
-    pub(crate) added: u64,
-    /// The next number for a group, or for the mark of a deleted consumer.
-    next_number: u64,
-}
-
 fn row(id: StreamId) -> Bytes {
-    [&[ENTRIES][..], &id.to_be_bytes()].concat().into()
+    [&[ITEMS][..], &id.to_be_bytes()].concat().into()
 }
 
 /// The ID with which the name of a row ends.
@@ -65,50 +46,21 @@ fn id_of(name: &[u8]) -> StreamId {
     name.last_chunk().map_or(0, |id| StreamId::from_be_bytes(*id))
 }
 
-impl Head {
-    fn decode(rest: &mut Bytes) -> Option<Self> {
-        let (len, _due_ms) = (take_count(rest)?, take_u64(rest)?);
-        let mut id = || rest.try_get_u128().ok();
-        let (first_id, last_id, max_deleted_id) = (id()?, id()?, id()?);
-        Some(Self {
-            len,
-            first_id,
-            last_id,
-            max_deleted_id,
-            added: take_u64(rest)?,
-            next_number: take_u64(rest)?,
-        })
-    }
-}
-
 impl Stream {
     /// Decodes the value of a key that is a stream.
     pub(crate) fn decode(value: &Bytes, stored: Stored<'_>) -> Result<Self, Refusal> {
-        let mut rest = value.slice(HEADER_BYTES..);
-        let head = Head::decode(&mut rest).ok_or(WRONG_TYPE)?;
+        let (head, _) = Head::decode(value).ok_or(WRONG_TYPE)?;
         // An export of a stream without rows has only its value.
         let mut rows =
             if head.len == 0 && stored.1.is_none() { Rows::default() } else { Rows::stored(stored)? };
-        rows.take_garbage(&mut rest).ok_or(WRONG_TYPE)?;
-        let deleted = match needs_large_writes(value) {
-            true => take_each(&mut rest, DeletedConsumer::take).ok_or(WRONG_TYPE)?,
-            false => Vec::new(),
-        };
-        Ok(Self { head, rows, deleted, is_changed: false })
+        let StreamRemovals { garbage, deleted } = StreamRemovals::decode(value).ok_or(WRONG_TYPE)?;
+        rows.garbage = garbage;
+        Ok(Self { head, rows, deleted: deleted.ok_or(WRONG_TYPE)?, is_changed: false })
     }
 
     /// Encodes the value of the key, and the rows that have changed since the last call.
     pub(crate) fn encode(&mut self) -> Encoded {
-        let Head { len, first_id, last_id, max_deleted_id, added, next_number } = self.head;
-        let mut out = Type::Stream.extended_header(!self.deleted.is_empty(), len, self.due_ms());
-        [first_id, last_id, max_deleted_id].into_iter().for_each(|id| out.put_u128(id));
-        [added, next_number].into_iter().for_each(|number| out.put_u64_le(number));
-        self.rows.put_garbage(&mut out);
-        if !self.deleted.is_empty() {
-            put_len(&mut out, self.deleted.len());
-            self.deleted.iter().for_each(|consumer| consumer.put(&mut out));
-        }
-        self.rows.encode(out)
+        self.rows.encode(self.head.encode(self.due_ms(), &self.rows.garbage, &self.deleted))
     }
 
     pub(super) fn due_ms(&self) -> Option<u64> {
@@ -209,7 +161,7 @@ impl Stream {
             .rows
             .garbage
             .iter()
-            .any(|(start, end)| start.first() == Some(&ENTRIES) && *end > after(&row(last_id)))
+            .any(|(start, end)| start.first() == Some(&ITEMS) && *end > after(&row(last_id)))
         {
             return Err(Refusal::new("LOADING trimmed entries with higher IDs are still being removed"));
         }

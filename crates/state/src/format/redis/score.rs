@@ -3,11 +3,14 @@
 use bytes::{Buf, Bytes};
 
 /// The size of an encoded score.
-pub(super) const SCORE_BYTES: usize = size_of::<u64>();
+pub const SCORE_BYTES: usize = size_of::<u64>();
 
 /// The longest member of a sorted set that can be part of a row's name, in bytes. It is the limit for
-/// [`encode_collection`](super::encode_collection), and in clusters below feature level 15.
+/// `encode_collection`, and in clusters below feature level 15.
 pub const SORTED_MEMBER_BYTES_MAX: usize = 16 << 10;
+
+/// Sorts after the positions of all members.
+pub const LAST_POSITION: &[u8] = &[0xff; 8];
 
 const SIGN: u64 = 1 << 63;
 
@@ -22,30 +25,29 @@ pub fn encode_score(score: f64) -> Bytes {
     Bytes::copy_from_slice(&sortable(score).to_be_bytes())
 }
 
-pub(crate) fn decode_score(mut bytes: &[u8]) -> f64 {
+pub fn decode_score(mut bytes: &[u8]) -> f64 {
     let bits = bytes.try_get_u64().unwrap_or(SIGN);
     f64::from_bits(if bits & SIGN == 0 { !bits } else { bits & !SIGN })
 }
 
 /// The position after all members with this score.
-pub(crate) fn after_score(score: f64) -> Bytes {
+pub fn after_score(score: f64) -> Bytes {
     Bytes::copy_from_slice(&sortable(score).saturating_add(1).to_be_bytes())
 }
 
 /// The sort position of a member that has no label, or of a range bound.
-pub(super) fn position(score: &[u8], member: &[u8]) -> Bytes {
+pub fn position(score: &[u8], member: &[u8]) -> Bytes {
     [score, member].concat().into()
 }
 
 /// The encoded score with which a position begins.
-pub(super) fn score_at(position: &Bytes) -> Bytes {
+pub fn score_at(position: &Bytes) -> Bytes {
     position.slice(..SCORE_BYTES.min(position.len()))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::collection::LAST_POSITION;
 
     #[test]
     fn encoded_scores_keep_their_order_and_value() {

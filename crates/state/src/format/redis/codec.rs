@@ -20,8 +20,12 @@ pub fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
 /// Adds the number of `all`, and each of them.
 #[inline]
 pub fn put_all(out: &mut Vec<u8>, all: &[Bytes]) {
+    put_each(out, all, |out, bytes| put_bytes(out, bytes));
+}
+
+pub(super) fn put_each<T>(out: &mut Vec<u8>, all: &[T], put: impl Fn(&mut Vec<u8>, &T)) {
     put_len(out, all.len());
-    all.iter().for_each(|bytes| put_bytes(out, bytes));
+    all.iter().for_each(|one| put(out, one));
 }
 
 #[inline]
@@ -30,14 +34,15 @@ pub fn take_len(rest: &mut Bytes) -> Option<usize> {
 }
 
 #[inline]
-pub fn take_u64(rest: &mut Bytes) -> Option<u64> {
+pub fn take_u64(rest: &mut impl Buf) -> Option<u64> {
     rest.try_get_u64_le().ok()
 }
 
-pub(crate) fn take_count(rest: &mut Bytes) -> Option<usize> {
+pub fn take_count(rest: &mut impl Buf) -> Option<usize> {
     usize::try_from(take_u64(rest)?).ok()
 }
 
+#[inline]
 pub fn take_bytes(rest: &mut Bytes) -> Option<Bytes> {
     let len = take_len(rest)?;
     (len <= rest.len()).then(|| rest.split_to(len))
@@ -60,7 +65,7 @@ pub fn take_all(rest: &mut Bytes) -> Option<Vec<Bytes>> {
 }
 
 /// Encodes byte strings as one value.
-pub(crate) fn encode_all(all: &[Bytes]) -> Bytes {
+pub fn encode_all(all: &[Bytes]) -> Bytes {
     let mut out =
         Vec::with_capacity(all.iter().map(|bytes| LENGTH_BYTES + bytes.len()).sum::<usize>() + LENGTH_BYTES);
     put_all(&mut out, all);

@@ -2,8 +2,7 @@
 //!
 //! The type is a reserved prefix. A field in each row would change every format for one kind of client.
 
-use bytes::BufMut;
-use raftmap_state::{LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES};
+use crate::model::level::{LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES};
 
 /// The type of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -26,14 +25,14 @@ pub enum Type {
 }
 
 /// The size of the header with which every value but a string begins.
-pub(crate) const HEADER_BYTES: usize = 16;
+pub const HEADER_BYTES: usize = 16;
 
 /// The due time of a key with rows that wait for their removal.
-pub(super) const DUE_NOW: u64 = 1;
+pub const DUE_NOW: u64 = 1;
 
 /// Where the elements are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Layout {
+pub enum Layout {
     /// In the value, after the header.
     Inline,
     /// In separate rows. The value holds the number of elements.
@@ -46,7 +45,7 @@ pub(super) enum Layout {
 
 /// The forms in which a key may be written. Each includes those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Forms {
+pub enum Forms {
     /// One value, whatever its size.
     Inline,
     Rows,
@@ -56,7 +55,7 @@ pub(crate) enum Forms {
 
 impl Forms {
     /// Those that all servers of a cluster at this feature level know.
-    pub(crate) fn at_level(level: u8) -> Self {
+    pub fn at_level(level: u8) -> Self {
         match level {
             LEVEL_OF_LARGE_WRITES.. => Self::All,
             LEVEL_OF_ELEMENTS..LEVEL_OF_LARGE_WRITES => Self::Rows,
@@ -66,8 +65,12 @@ impl Forms {
 }
 
 impl Layout {
+    pub(super) fn extended(is_unlimited: bool) -> Self {
+        if is_unlimited { Self::Unlimited } else { Self::Extended }
+    }
+
     /// Whether the value holds a due time.
-    pub(super) fn is_extended(self) -> bool {
+    pub fn is_extended(self) -> bool {
         matches!(self, Self::Extended | Self::Unlimited)
     }
 }
@@ -90,19 +93,19 @@ const HEADERS: [(&[u8; HEADER_BYTES], Type, Layout); 14] = [
 ];
 
 #[inline]
-pub(super) fn parse_header(value: &[u8]) -> Option<(Type, Layout)> {
+pub fn parse_header(value: &[u8]) -> Option<(Type, Layout)> {
     let header = value.first_chunk().filter(|header| header[0] == 0)?;
     HEADERS.iter().find(|(known, ..)| *known == header).map(|(_, kind, layout)| (*kind, *layout))
 }
 
-/// When the key with this value next needs a [timer](crate::timers), in cluster time.
-pub(crate) fn due_ms(value: &[u8]) -> Option<u64> {
-    parse_header(value).filter(|(_, layout)| layout.is_extended())?;
-    let due_ms = value.get(HEADER_BYTES + size_of::<u64>()..)?.first_chunk()?;
-    Some(u64::from_le_bytes(*due_ms)).filter(|due_ms| *due_ms > 0)
+/// Like [`parse_header`], but also accepts the layouts up to 9 that later versions may add. Returns the type, and
+/// whether the items are in rows.
+pub(crate) fn parse_any_header(value: &[u8]) -> Option<(Type, bool)> {
+    let [name @ .., layout @ b'1'..=b'9', 0] = value.first_chunk::<HEADER_BYTES>()? else { return None };
+    HEADERS.iter().find(|(known, ..)| known.starts_with(name)).map(|(_, kind, _)| (*kind, *layout != b'1'))
 }
 
-/// Whether only clusters at [`raftmap_state::LEVEL_OF_QUEUES`] can store this value.
+/// Whether only clusters at `LEVEL_OF_QUEUES` can store this value.
 pub fn needs_queues(value: &[u8]) -> bool {
     matches!(parse_header(value), Some((Type::List, _) | (_, Layout::Extended | Layout::Unlimited)))
 }
@@ -137,17 +140,12 @@ impl Type {
         }
     }
 
-    /// Starts a value.
-    pub(super) fn header(self, layout: Layout) -> Vec<u8> {
+    /// How a value begins.
+    ///
+    /// # Panics
+    /// If the type does not have this layout.
+    pub fn header(self, layout: Layout) -> &'static [u8] {
         let found = HEADERS.iter().find(|header| (header.1, header.2) == (self, layout));
-        found.expect("the type has this layout").0.to_vec()
-    }
-
-    /// Starts a value of the layout [`Layout::Extended`] or [`Layout::Unlimited`].
-    pub(super) fn extended_header(self, is_unlimited: bool, len: usize, due_ms: Option<u64>) -> Vec<u8> {
-        let mut out = self.header(if is_unlimited { Layout::Unlimited } else { Layout::Extended });
-        out.put_u64_le(len as u64);
-        out.put_u64_le(due_ms.unwrap_or(0));
-        out
+        found.expect("the type has this layout").0
     }
 }
