@@ -37,6 +37,8 @@ pub use node::{Node, NodeConfig, NodeOptions};
 /// The client API, which [`Node::client`] offers too.
 pub use raftmap_client as client;
 pub use raftmap_client::{Map, MapError};
+#[doc(hidden)]
+pub use raftmap_replica::RecentMin;
 /// The types of requests and responses.
 pub use raftmap_state as state;
 #[doc(inline)]

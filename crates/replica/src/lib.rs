@@ -65,6 +65,7 @@ mod requests;
 mod state;
 mod status;
 
+pub use batching::recent::RecentMin;
 pub use clock::ClockStatus;
 pub use cluster::formation::{FormationMessage, FormationWait, JoinState, Joined, is_alone};
 pub use cluster::member_call::MemberCall;

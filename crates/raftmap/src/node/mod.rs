@@ -55,7 +55,9 @@ use crate::runtime::{AddressBook, Failstop, Inbox, Meters, Runtimes, StateSlot};
 #[doc(hidden)]
 pub use self::named_commits::CommitName;
 use self::reads::Reads;
-use self::tallies::{Backups, KeyCounter};
+use self::tallies::Backups;
+#[doc(hidden)]
+pub use self::tallies::{Count, Tally};
 use self::versioned::Versioned;
 use self::watches::Watches;
 
@@ -120,7 +122,7 @@ struct Shared {
     identity: Identity,
     /// For people: see `SummaryResponse.cluster`.
     cluster_name: String,
-    key_counter: KeyCounter,
+    key_counter: Tally<tallies::Keys>,
     directory_size: tallies::DirectorySize,
     backups: watch::Sender<Backups>,
     addresses: Arc<AddressBook>,

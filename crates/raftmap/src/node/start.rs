@@ -135,7 +135,7 @@ fn connect(
     Ok(Shared {
         identity: identity.clone(),
         cluster_name: cluster_name(config, identity),
-        key_counter: super::tallies::KeyCounter::new(),
+        key_counter: super::tallies::Tally::default(),
         directory_size: super::tallies::DirectorySize::new(&config.data_dir),
         backups: watch::Sender::default(),
         addresses,

@@ -4,7 +4,7 @@
 //! background, only while somebody asks, and in at most a fiftieth of the time.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raftmap_proto::v1;
 use raftmap_raft::LogIndex;
@@ -12,7 +12,7 @@ use raftmap_state::{MapName, Scan, StateError};
 
 use super::Node;
 use super::describe::millis;
-use super::tallies::Count;
+use super::tallies::{Count, Keys};
 use crate::runtime::StateHandle;
 
 const PAUSE_FACTOR: u32 = 50;
@@ -27,13 +27,14 @@ const PAGE_BYTES: u64 = 1 << 20;
 impl Node {
     pub(super) async fn summarize(&self, applied: LogIndex) -> v1::SummaryResponse {
         let (count, bytes) = tokio::join!(self.count_keys(applied), self.shared.directory_size.bytes(WAIT));
-        let age =
-            |count: Count| if count.applied == applied { Duration::ZERO } else { count.began.elapsed() };
+        let age = |count: Count<Keys>| {
+            if count.value.applied == applied { Duration::ZERO } else { count.began.elapsed() }
+        };
         let backups = self.shared.backups.borrow().clone();
         v1::SummaryResponse {
             request_id: String::new(),
             cluster: self.shared.cluster_name.clone(),
-            keys: count.map(|count| count.keys),
+            keys: count.map(|count| count.value.keys),
             keys_age_ms: count.map(age).map_or(0, millis),
             bytes,
             backup_every_ms: millis(backups.every),
@@ -42,26 +43,20 @@ impl Node {
         }
     }
 
-    async fn count_keys(&self, applied: LogIndex) -> Option<Count> {
+    async fn count_keys(&self, applied: LogIndex) -> Option<Count<Keys>> {
         let (counter, state) = (&self.shared.key_counter, self.shared.state.get());
         if !state.is_readable() {
             return None;
         }
-        let is_due = counter.last.borrow().is_none_or(|last| {
-            last.applied != applied && (last.took < CHEAP || last.began.elapsed() > last.took * PAUSE_FACTOR)
-        });
-        if is_due && let Ok(turn) = Arc::clone(&counter.turn).try_lock_owned() {
+        let is_outdated = |Count { value, began, took }: Count<Keys>| {
+            value.applied != applied && (took < CHEAP || began.elapsed() > took * PAUSE_FACTOR)
+        };
+        if !counter.is_running() {
             let node = self.clone();
-            let counting = tokio::spawn(async move {
-                let (_turn, began) = (turn, Instant::now());
-                if let Some(keys) = node.count_all(state).await {
-                    let count = Count { keys, applied, began, took: began.elapsed() };
-                    node.shared.key_counter.last.send_replace(Some(count));
-                }
-            });
-            let _slow = tokio::time::timeout(WAIT, counting).await;
+            let count = async move { Some(Keys { keys: node.count_all(state).await?, applied }) };
+            counter.refresh(WAIT, is_outdated, count).await;
         }
-        *counter.last.borrow()
+        counter.last()
     }
 
     /// `None` if a read has failed, or the node has stopped.

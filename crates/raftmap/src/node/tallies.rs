@@ -1,33 +1,66 @@
-//! What a node remembers for its summary.
+//! What a node remembers for its summary, and for Redis' `INFO`.
 
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
-use raftmap_raft::LogIndex;
 use tokio::sync::{Mutex, watch};
 
 use crate::runtime::StateDirs;
 
-/// The last count, and the right to start the next one.
-pub(super) struct KeyCounter {
-    pub(super) last: watch::Sender<Option<Count>>,
-    pub(super) turn: Arc<Mutex<()>>,
+/// Caches a count that can take long. One count runs at a time, in the background.
+#[derive(Debug, Default)]
+pub struct Tally<T> {
+    last: watch::Sender<Option<Count<T>>>,
+    running: Arc<Mutex<()>>,
 }
 
-#[derive(Clone, Copy)]
-pub(super) struct Count {
-    pub(super) keys: u64,
-    pub(super) applied: LogIndex,
-    pub(super) began: Instant,
-    pub(super) took: Duration,
+#[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
+pub struct Count<T> {
+    pub value: T,
+    pub began: Instant,
+    pub took: Duration,
 }
 
-impl KeyCounter {
-    pub(super) fn new() -> Self {
-        Self { last: watch::Sender::new(None), turn: Arc::default() }
+impl<T: Clone + Send + Sync + 'static> Tally<T> {
+    /// The last count that has succeeded.
+    pub fn last(&self) -> Option<Count<T>> {
+        self.last.borrow().clone()
     }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.running.try_lock().is_err()
+    }
+
+    /// Runs `count` if the last one is missing or outdated. Returns after `wait` at most, while the count continues.
+    pub async fn refresh(
+        &self,
+        wait: Duration,
+        is_outdated: impl FnOnce(Count<T>) -> bool,
+        count: impl Future<Output = Option<T>> + Send + 'static,
+    ) {
+        let refresh = async {
+            let (running, last) = (Arc::clone(&self.running).lock_owned().await, self.last.clone());
+            if self.last().is_none_or(is_outdated) {
+                let counting = tokio::spawn(async move {
+                    let (_running, began) = (running, Instant::now());
+                    let value = count.await?;
+                    last.send_replace(Some(Count { value, began, took: began.elapsed() }))
+                });
+                let _previous = counting.await;
+            }
+        };
+        let _slow = tokio::time::timeout(wait, refresh).await;
+    }
+}
+
+/// The number of keys in all maps, at an applied index.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Keys {
+    pub(super) keys: u64,
+    pub(super) applied: raftmap_raft::LogIndex,
 }
 
 /// Measures the data directory.

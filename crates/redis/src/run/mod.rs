@@ -3,7 +3,7 @@
 //! | module | task |
 //! |---|---|
 //! | `lanes`, `batch`, `runner` | which units run together |
-//! | `overlap`, `chain`, `commit_time` | lets the next batch run before the last one is committed |
+//! | `overlap`, `chain` | lets the next batch run before the last one is committed |
 //! | `large`, `reservations` | units that run alone, and whose keys others wait for |
 //! | `attempts`, `progress` | runs them, until their transaction is committed |
 //! | `execute`, `script_host` | runs them on a draft |
@@ -14,7 +14,6 @@ mod attempts;
 mod batch;
 mod blocked;
 mod chain;
-mod commit_time;
 mod execute;
 mod forwarded;
 mod lanes;

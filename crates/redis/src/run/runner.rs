@@ -9,7 +9,6 @@ use raftmap_redis_data::limits::Limits;
 use raftmap_redis_data::source::DATABASES;
 use tokio::sync::{Semaphore, oneshot};
 
-use super::commit_time::CommitTime;
 use super::lanes::Lanes;
 use super::progress::Progress;
 use super::reservations::Reservations;
@@ -24,6 +23,14 @@ use crate::unit::Unit;
 const SCRIPT_THREADS_MAX: usize = 32;
 /// How many units of medium size run at once, besides one large unit.
 const MEDIUM_UNITS_MAX: usize = 2;
+
+/// The shortest recent commit shows the distance between the servers, and the time of a sync.
+type CommitTime = raftmap::RecentMin<Duration, 1>;
+
+/// With shorter commits, overlapping drafts would cost more processor time than they save.
+fn if_long(time: &CommitTime) -> Option<Duration> {
+    time.shortest().filter(|shortest| *shortest >= Duration::from_millis(2))
+}
 
 /// What the runs of all connections share.
 pub(crate) struct Runner {
@@ -98,16 +105,17 @@ impl Runner {
         &self.of_databases[database]
     }
 
-    /// See [`CommitTime::if_long`].
+    /// The time of a commit, if it is so long that the drafts of a lane should overlap.
     pub(super) fn long_commit_time(&self) -> Option<Duration> {
-        self.commit_time.lock().unwrap_or_else(PoisonError::into_inner).if_long()
+        if_long(&self.commit_time.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Records how long the commit of a draft takes, unless it fails with an error.
     pub(super) async fn timed<T, E>(&self, commit: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         let began = Instant::now();
         let committed = commit.await?;
-        self.commit_time.lock().unwrap_or_else(PoisonError::into_inner).record(began, Instant::now());
+        let now_ms = u64::try_from(self.server.began.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.commit_time.lock().unwrap_or_else(PoisonError::into_inner).add(began.elapsed(), now_ms);
         Ok(committed)
     }
 }
@@ -115,5 +123,21 @@ impl Runner {
 impl OfDatabase {
     pub(super) fn lanes(&self) -> MutexGuard<'_, Lanes<Job>> {
         self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_short_commit_counts_for_up_to_two_periods() {
+        let mut time = CommitTime::default();
+        let mut record = |at_ms: u64, ms| {
+            time.add(Duration::from_millis(ms), at_ms + ms);
+            if_long(&time).map(|time| time.as_millis())
+        };
+        assert_eq!([record(0, 30), record(100, 20), record(200, 1)], [Some(30), Some(20), None]);
+        assert_eq!([record(6_000, 20), record(12_000, 30)], [None, Some(20)]);
     }
 }

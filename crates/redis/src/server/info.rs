@@ -155,10 +155,7 @@ async fn section(server: &Server, databases: &Databases, route: &ClientRoute, na
         "Sentinel" => info_lines(cluster, route),
         // The keys cannot be counted without a leader.
         _ if !is_ready => Vec::new(),
-        _ => match key_count(&server.key_count, databases).await {
-            Some(counted) => counted.databases.iter().map(keyspace_line).collect(),
-            None => Vec::new(),
-        },
+        _ => key_count(&server.key_count, databases).await.iter().map(keyspace_line).collect(),
     }
 }
 

@@ -1,11 +1,10 @@
 //! The number of keys, for `INFO`. Counting reads all of them, and monitors ask every few seconds, so a count is reused
 //! for some time that depends on how long it took.
 
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use raftmap::node::Tally;
 use raftmap_client::Code;
-use tokio::time::timeout;
 use tracing::debug;
 
 use crate::map::MapError;
@@ -25,57 +24,19 @@ pub(crate) struct DatabaseKeys {
     pub(crate) expiring: u64,
 }
 
-#[derive(Clone, Debug)]
-pub(crate) struct Counted {
-    /// The databases with keys.
-    pub(crate) databases: Vec<DatabaseKeys>,
-    at: Instant,
-    took: Duration,
+pub(crate) type KeyCount = Tally<Vec<DatabaseKeys>>;
+
+/// The databases with keys; none until the first count has finished.
+pub(crate) async fn key_count(counts: &KeyCount, databases: &Databases) -> Vec<DatabaseKeys> {
+    let maps = databases.clone();
+    let count =
+        async move { count(&maps).await.map_err(|error| debug!(?error, "cannot count the keys")).ok() };
+    counts.refresh(WAIT, |last| last.began.elapsed() >= REUSE_FACTOR * last.took, count).await;
+    counts.last().map(|last| last.value).unwrap_or_default()
 }
 
-#[derive(Default)]
-pub(crate) struct KeyCount {
-    last: Mutex<Option<Counted>>,
-    /// Held by the running count.
-    running: tokio::sync::Mutex<()>,
-}
-
-impl KeyCount {
-    fn last(&self) -> Option<Counted> {
-        self.last.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    /// The last count, if it is recent enough.
-    fn recent(&self) -> Option<Counted> {
-        self.last().filter(|last| last.at.elapsed() < REUSE_FACTOR * last.took)
-    }
-}
-
-/// The number of keys in each database. `None` if it is not known yet.
-pub(crate) async fn key_count(counts: &Arc<KeyCount>, databases: &Databases) -> Option<Counted> {
-    if let Some(recent) = counts.recent() {
-        return Some(recent);
-    }
-    let (shared, databases) = (Arc::clone(counts), databases.clone());
-    let counting = tokio::spawn(async move {
-        let _running = shared.running.lock().await;
-        // Another client may have counted meanwhile.
-        if shared.recent().is_none() {
-            match count(&databases).await {
-                Ok(counted) => {
-                    *shared.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(counted);
-                }
-                Err(error) => debug!(?error, "cannot count the keys"),
-            }
-        }
-    });
-    // A slow count continues in the background.
-    let _late = timeout(WAIT, counting).await;
-    counts.last()
-}
-
-async fn count(maps: &Databases) -> Result<Counted, MapError> {
-    let (at, mut databases) = (Instant::now(), Vec::new());
+async fn count(maps: &Databases) -> Result<Vec<DatabaseKeys>, MapError> {
+    let mut databases = Vec::new();
     for map in maps.iter() {
         let (mut keys, mut expiring) = (0, 0);
         let mut pages = match map.client.scan().keys_only().await {
@@ -91,5 +52,5 @@ async fn count(maps: &Databases) -> Result<Counted, MapError> {
             databases.push(DatabaseKeys { database: map.database, keys, expiring });
         }
     }
-    Ok(Counted { databases, at, took: at.elapsed() })
+    Ok(databases)
 }

@@ -57,10 +57,10 @@ pub(crate) struct Server {
     pub(crate) stats: Stats,
     node: Node,
     purpose: Purpose,
-    key_count: Arc<KeyCount>,
+    key_count: KeyCount,
     address: SocketAddr,
     is_cluster_enabled: bool,
-    began: Instant,
+    pub(crate) began: Instant,
     /// The number of connections since the start.
     connections: AtomicU64,
     /// If this process uses more memory than this, commands that need more are rejected; 0 means no limit.
@@ -84,7 +84,7 @@ impl Server {
             stats: Stats::default(),
             node: node.clone(),
             purpose,
-            key_count: Arc::default(),
+            key_count: KeyCount::default(),
             address,
             is_cluster_enabled,
             began: Instant::now(),

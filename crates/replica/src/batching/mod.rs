@@ -12,5 +12,5 @@ pub(crate) mod batches;
 pub(crate) mod gathering;
 pub(crate) mod pacing;
 pub(crate) mod read_rounds;
-mod recent;
+pub(crate) mod recent;
 pub(crate) mod round_trips;

@@ -2,30 +2,38 @@
 
 /// A duration is kept for one to two periods.
 const PERIOD_MS: u64 = 5_000;
-/// A period lasts until it has this many durations, so that a single slow one after a pause does not count.
-const SAMPLES_MIN: u32 = 16;
 
+/// A period lasts until it has `SAMPLES_MIN` durations, so that a single slow one after a pause does not count.
 #[derive(Debug, Default)]
-pub(crate) struct RecentMin {
-    previous_ms: Option<u64>,
-    current_ms: Option<u64>,
+pub struct RecentMin<T = u64, const SAMPLES_MIN: u32 = 16> {
+    previous: Option<T>,
+    current: Option<T>,
     samples: u32,
     period_began_ms: u64,
+}
+
+impl<T: Copy + Ord, const SAMPLES_MIN: u32> RecentMin<T, SAMPLES_MIN> {
+    pub fn add(&mut self, duration: T, now_ms: u64) {
+        if self.samples >= SAMPLES_MIN && now_ms >= self.period_began_ms + PERIOD_MS {
+            *self = Self { previous: self.current, current: None, samples: 0, period_began_ms: now_ms };
+        }
+        self.current = Some(self.current.map_or(duration, |shortest| shortest.min(duration)));
+        self.samples = self.samples.saturating_add(1);
+    }
+
+    pub fn shortest(&self) -> Option<T> {
+        self.previous.into_iter().chain(self.current).min()
+    }
 }
 
 impl RecentMin {
     /// Records the time from `began_ms` until now.
     pub(crate) fn record(&mut self, began_ms: u64, now_ms: u64) {
-        if self.samples >= SAMPLES_MIN && now_ms >= self.period_began_ms + PERIOD_MS {
-            *self = Self { previous_ms: self.current_ms, period_began_ms: now_ms, ..Self::default() };
-        }
-        let duration_ms = now_ms.saturating_sub(began_ms);
-        self.current_ms = Some(self.current_ms.map_or(duration_ms, |min_ms| min_ms.min(duration_ms)));
-        self.samples = self.samples.saturating_add(1);
+        self.add(now_ms.saturating_sub(began_ms), now_ms);
     }
 
     pub(crate) fn ms(&self) -> Option<u64> {
-        self.previous_ms.into_iter().chain(self.current_ms).min()
+        self.shortest()
     }
 }
 
