@@ -66,5 +66,10 @@ test('keys of Redis show their first items, and keep them when they get an expir
   await button('Delete').click();
   await confirm();
   assert.equal(await ask('EXISTS huge'), ':0');
+  // `raftmap console` decodes by itself.
+  await page.goto(await cluster.console(context));
+  await page.goto(new URL('#/keys', page.url()).href);
+  await page.locator('#keys .key-name', { hasText: 'retry' }).click();
+  await until('its items are shown', async () => /first\n1 {2}j+…/.test(await page.locator('#value').textContent()));
   assert.deepEqual(page.faults, []);
 });

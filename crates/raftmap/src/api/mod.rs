@@ -3,6 +3,8 @@
 //! Callers use the trait [`ReadAndWrite`]. A node implements the few methods that submit checked requests. The provided
 //! methods check requests first, so that nothing unchecked reaches the log.
 
+#[doc(hidden)]
+pub mod collections;
 mod failure;
 
 use std::future::Future;

@@ -12,9 +12,10 @@ use raftmap_proto::v1::failure::Code;
 
 use crate::support::{Certificates, Clients, Connection, TestServer, code, failure, put, soon};
 
-const SERVICES: [&str; 9] = [
+const SERVICES: [&str; 10] = [
     "raftmap.v1.Map",
     "raftmap.v1.LargeKeys",
+    "raftmap.v1.Collections",
     "raftmap.v1.Cluster",
     "raftmap.v1.Console",
     "raftmap.v1.Contents",

@@ -81,7 +81,8 @@ fn gate<N: ReadAndWrite>(
     }));
     let cluster = v1::ClusterServer::new(calls.clone());
     let console = v1::ConsoleServer::new(Overview::new(calls.clone(), node, history));
-    let large_keys = v1::LargeKeysServer::new(calls.clone());
+    let large_keys =
+        Chain(v1::LargeKeysServer::new(calls.clone()), v1::CollectionsServer::new(calls.clone()));
     let contents = Chain(v1::ContentsServer::new(calls.clone()), v1::RevertServer::new(calls.clone()));
     let rare = Chain(large_keys, Chain(contents, standard));
     let served = Chain(v1::MapServer::new(calls.clone()), Chain(cluster, Chain(console, rare)));

@@ -41,6 +41,7 @@ pub(crate) enum Kind {
     ImportEtcd,
     Commit,
     Preview,
+    Decode,
     Summary,
     ChangeEtcd,
     Time,
@@ -62,6 +63,7 @@ impl Kind {
             | Self::Status
             | Self::EtcdRead
             | Self::Preview
+            | Self::Decode
             | Self::Summary
             | Self::Time
             | Self::Overview => true,
@@ -82,7 +84,7 @@ impl Kind {
         }
     }
 
-    const ALL: [Self; 28] = [
+    const ALL: [Self; 29] = [
         Self::Get,
         Self::Put,
         Self::Delete,
@@ -107,6 +109,7 @@ impl Kind {
         Self::ImportEtcd,
         Self::Commit,
         Self::Preview,
+        Self::Decode,
         Self::Summary,
         Self::ChangeEtcd,
         Self::Time,
@@ -139,6 +142,7 @@ impl Kind {
             Self::ImportEtcd => "ImportEtcd",
             Self::Commit => "Commit",
             Self::Preview => "Preview",
+            Self::Decode => "Decode",
             Self::Summary => "Summary",
             Self::ChangeEtcd => "ChangeEtcd",
             Self::Time => "Time",

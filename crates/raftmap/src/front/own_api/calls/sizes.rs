@@ -146,6 +146,14 @@ impl Counted for v1::CommitResponse {
     }
 }
 
+impl Counted for v1::DecodeResponse {
+    fn counted_bytes(&self) -> usize {
+        let parts = self.lines.iter().flat_map(|line| &line.parts).map(|it| ITEM_BYTES + it.beginning.len());
+        let ranges = self.ranges.iter().map(|range| ITEM_BYTES + range.start.len() + range.end.len());
+        ITEM_BYTES + parts.chain(ranges).sum::<usize>()
+    }
+}
+
 impl Counted for v1::PreviewResponse {
     fn counted_bytes(&self) -> usize {
         let elements =

@@ -1,4 +1,4 @@
-//! Implements the service `LargeKeys`, for keys that Redis clients can store, but that exceed the limits of `Map`.
+//! Implements the services `LargeKeys` and `Collections`, for keys that Redis clients can store, but `Map` cannot.
 //!
 //! Imports send large values here, because their target may have no Redis port.
 
@@ -11,7 +11,7 @@ use raftmap_state::ELEMENT_NAME_BYTES_MAX;
 use raftmap_state::validate::{InvalidRequest, RANGES_MAX, RequestLimits};
 
 use super::service::Service;
-use crate::api::{Failure, ReadAndWrite};
+use crate::api::{Failure, ReadAndWrite, collections};
 use crate::front::own_api::calls::{Calls, caller_rights, convert, share};
 use crate::front::port::arrival::Arrival;
 use crate::front::port::meters::Kind;
@@ -39,6 +39,18 @@ impl<N: ReadAndWrite> v1::LargeKeys for Service<N> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
         let call = preview(&self.0, &ctx, request.to_owned_message(), arrival);
         self.0.unary(Kind::Preview, &ctx, request.request_id, arrival, pin!(call)).await
+    }
+}
+
+#[allow(refining_impl_trait, reason = "the responses are plain messages")]
+impl<N: ReadAndWrite> v1::Collections for Service<N> {
+    async fn decode(
+        &self,
+        ctx: RequestContext,
+        request: ServiceRequest<'_, v1::DecodeRequest>,
+    ) -> ServiceResult<v1::DecodeResponse> {
+        let call = async { Ok(collections::decode(&request.to_owned_message()).unwrap_or_default()) };
+        self.0.unary(Kind::Decode, &ctx, "", &self.0.arrival(&ctx, ""), pin!(call)).await
     }
 }
 

@@ -2,7 +2,6 @@
 // highlighted and has the focus.
 
 import { hexDump, isEqual, textOf } from './bytes.js';
-import { collectionOf } from './collections.js';
 import { button, el } from './dom.js';
 import { grouped, span } from './format.js';
 
@@ -23,7 +22,7 @@ export function onPut({ seen, current, mine, isNew, keep, editFurther, overwrite
   const applied = isSame
     ? `Your expiry was not set: the key has your value already, and ${expiryOf(current)}.`
     : 'Your value was not written.';
-  const [theirLines, myLines] = compared(current?.value ?? null, mine);
+  const [theirLines, myLines] = compared(current, { value: mine });
   const mineSays = isNew ? 'Your value' : `Your value, based on revision ${grouped(seen.revision)}`;
   const theirs = current ? `Current value, revision ${grouped(current.revision)}` : 'Current value';
   return el('div', { class: 'conflict' },
@@ -42,7 +41,7 @@ function expiryOf({ expiresAtMs }) {
 
 /** Another client changed the key before this page could delete it. */
 export function onRemoval({ seen, current, cancel, again }) {
-  const [theirLines, seenLines] = compared(current.value, seen.value);
+  const [theirLines, seenLines] = compared(current, seen);
   return el('div', { class: 'conflict' },
     el('h2', { id: 'editor-title' }, 'The key was changed in the meantime.'),
     el('p', { class: 'panel-applied' }, 'The key was not deleted.'),
@@ -73,7 +72,7 @@ function side(title, content) {
  * there.
  */
 function compared(theirs, mine) {
-  const [a, b] = [theirs, mine].map((bytes) => bytes && linesOf(bytes));
+  const [a, b] = [theirs, mine].map((entry) => entry && linesOf(entry));
   if (!a || !b) return [a ? marked(a, 0, 0) : gone(), b ? marked(b, 0, 0) : gone()];
   const shorter = Math.min(a.length, b.length);
   let first = 0;
@@ -83,9 +82,8 @@ function compared(theirs, mine) {
   return [marked(a, first, last), marked(b, first, last)];
 }
 
-function linesOf(bytes) {
-  const collection = collectionOf(bytes);
-  if (collection) return [`Redis ${collection.type} of length ${grouped(collection.length)}`, ...collection.lines ?? []];
+function linesOf({ value: bytes, collection }) {
+  if (collection) return [`Redis ${collection.type} of length ${grouped(collection.length)}`, ...collection.lines];
   const text = textOf(bytes);
   return (text ?? hexDump(bytes, BYTES_MAX, 8)).split('\n');
 }

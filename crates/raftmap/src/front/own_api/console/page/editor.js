@@ -3,7 +3,6 @@
 // the back button changes the view behind it.
 
 import { decode, isEqual, keyLabel } from './bytes.js';
-import { collectionOf } from './collections.js';
 import * as conflict from './conflict.js';
 import { announce, button, byId, el, setText, toast } from './dom.js';
 import { draftOf, dropDraft, guardDrafts, keepDraft } from './drafts.js';
@@ -85,7 +84,7 @@ export function expire({ map, key, expiresAtMs }, done) {
 /** Deletes an entry after a confirmation, if it still has this revision. */
 export function remove(entry, done) {
   const { label } = keyLabel(entry.key);
-  const collection = collectionOf(entry.value);
+  const { collection } = entry;
   const extent = collection ? `Redis ${collection.type} of length ${grouped(collection.length)}` : size(entry.valueBytes);
   const place = el('div', { class: 'sheet-state' });
   const submitter = el('button', { type: 'submit', class: 'danger filled' }, 'Delete');

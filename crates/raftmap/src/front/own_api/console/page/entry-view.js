@@ -1,14 +1,13 @@
 // Shows a key: its value as text, JSON, items, hex or base64, its revision and expiry, and the available actions.
 
 import { encode, hexDump, isEqual, keyLabel, textOf, toBase64 } from './bytes.js';
-import { collectionOf, linesOf } from './collections.js';
 import { button, byId, el, setText, toast } from './dom.js';
 import * as editor from './editor.js';
 import { failurePanel } from './explain.js';
 import { Failure } from './failure.js';
 import { dayAndClock, grouped, size, span } from './format.js';
 import { indented, indentedText, isJson } from './json.js';
-import { get, isWritable, preview } from './map.js';
+import { get, isWritable, itemsOf, preview } from './map.js';
 
 const FORMS = { items: 'Items', text: 'Text', json: 'JSON', hex: 'Hex', base64: 'Base64' };
 /** How much of a value is shown at first. */
@@ -69,9 +68,9 @@ export async function show(map, key) {
 }
 
 /** Why the value of an entry cannot be edited here, if so. */
-function whyFixed({ map, value, isTooLarge, hasElements }) {
+function whyFixed({ map, collection, isTooLarge, hasElements }) {
   if (!isWritable(map)) return 'Use an etcd client to change this key.';
-  if (hasElements || collectionOf(value)) return 'Use a Redis client to change its items.';
+  if (hasElements || collection) return 'Use a Redis client to change its items.';
   return isTooLarge ? 'This value is too large to be edited here.' : null;
 }
 
@@ -104,7 +103,7 @@ function drawAbsent(map, key) {
 }
 
 function draw(entry) {
-  const [collection, why] = [collectionOf(entry.value), whyFixed(entry)];
+  const [collection, why] = [entry.collection, whyFixed(entry)];
   // A cut value can end within a character.
   const end = isWhole(entry) ? entry.value.length : entry.value.findLastIndex((byte) => byte >> 6 !== 2);
   const text = textOf(entry.value.subarray(0, end));
@@ -171,15 +170,13 @@ async function drawItems(entry) {
   const place = el('div', {}, el('p', { class: 'note' }, 'Loading'));
   byId('value').replaceChildren(place);
   try {
-    const collection = collectionOf(entry.value);
-    const { length, ranges } = collection;
+    const { length, ranges } = entry.collection;
     if (ranges && length > 0 && entry.hasElements === false) {
       place.replaceChildren(el('p', { class: 'field-error' },
         'This key has lost its items: its header was written without them. Delete it, or import it from an earlier export.'));
       return;
     }
-    const read = async (ranges) => (await preview(entry.map, entry.key, { isStale: isStale(), ranges }))?.elements ?? [];
-    const lines = await linesOf(collection, read);
+    const lines = await itemsOf(entry, { isStale: isStale() });
     const text = length === 0 ? el('span', { class: 'faint' }, 'empty') : lines.join('\n');
     place.replaceChildren(el('pre', { class: 'value', tabindex: 0, role: 'region', 'aria-label': 'Value as Items' }, text));
     if (lines.length < length) place.append(el('p', { class: 'note' }, `${grouped(lines.length)} of ${grouped(length)}. A Redis client can read all.`));

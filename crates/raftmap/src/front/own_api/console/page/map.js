@@ -2,6 +2,7 @@
 
 import { call } from './call.js';
 import { fromBase64, toBase64 } from './bytes.js';
+import { collectionOf } from './collections.js';
 
 /** How long after a linearizable read the server's state is considered recent enough for further reads. */
 const CONFIRMED_MS = 1000;
@@ -38,23 +39,39 @@ export const isWritable = (map) => map !== 'etcd';
 
 /**
  * Like `get`, in bounded size: if the entry `isTooLarge` for a put, its value can be the beginning of `valueBytes` bytes.
- * It also has the first `elements` in `ranges` of names.
  */
-export async function preview(map, key, { isStale, signal, ranges = [] }) {
-  const elements = ranges.map(({ start, end }) => ({ start: toBase64(start), end: toBase64(end) }));
-  const answer = await call('LargeKeys/Preview', { map, key: toBase64(key), elements, ...consistency(isStale) }, { signal })
+export async function preview(map, key, { isStale, signal }) {
+  const answer = await call('LargeKeys/Preview', { map, key: toBase64(key), ...consistency(isStale) }, { signal })
     // Neither earlier servers nor the map etcd have previews.
     .catch((failure) => (failure.code === 'UNSUPPORTED' ? null : Promise.reject(failure)));
-  if (!answer) return get(map, key, { isStale, signal });
+  if (!answer) return described(await get(map, key, { isStale, signal }), signal);
   if (!answer.entry) return null;
-  return {
+  return described({
     ...entryOf(map, answer.entry),
     valueBytes: Number(answer.valueBytes ?? 0),
     isTooLarge: answer.tooLargeForPut === true,
     hasElements: answer.hasElements === true,
-    elements: (answer.elements ?? []).map(({ name = '', value = '', nameBytes = 0, valueBytes = 0 }) => (
-      { name: fromBase64(name), value: fromBase64(value), nameBytes: Number(nameBytes), valueBytes: Number(valueBytes) })),
-  };
+  }, signal);
+}
+
+/** Adds `collection` to an entry that is one. Only values that begin with a zero byte are worth asking about. */
+export async function described(entry, signal) {
+  if (entry?.value[0] !== 0) return entry;
+  const answer = await call('Collections/Decode', { value: toBase64(entry.value) }, { signal })
+    .catch((failure) => (['UNSUPPORTED', 'TOO_LARGE'].includes(failure.code) ? {} : Promise.reject(failure)));
+  return { ...entry, collection: collectionOf(answer) };
+}
+
+/** One line for each of the first items of a collection. Its elements can refer to others, so it reads up to twice. */
+export async function itemsOf({ map, key, value, collection, hasElements }, { isStale }) {
+  let { lines, ranges } = collection;
+  const elements = [];
+  for (let reads = 0; hasElements && ranges && reads < 2; reads += 1) {
+    const read = await call('LargeKeys/Preview', { map, key: toBase64(key), elements: ranges, ...consistency(isStale) }, {});
+    elements.push(...read.elements ?? []);
+    ({ lines, ranges } = collectionOf(await call('Collections/Decode', { value: toBase64(value), elements }, {})));
+  }
+  return lines;
 }
 
 /** Decodes an entry of map.proto. Its revision remains a string to keep all digits. */

@@ -5,7 +5,7 @@
 import { call } from './call.js';
 import { Failure } from './failure.js';
 import { toBase64 } from './bytes.js';
-import { entryOf, get, preview } from './map.js';
+import { described, entryOf, get, preview } from './map.js';
 
 const ATTEMPT_MS = 5000;
 /** The servers rewrite a large value with its new expiry. */
@@ -123,7 +123,7 @@ class Write {
   /** The entry for which the condition did not hold. */
   conflictOf({ results }, signal) {
     if (!results) return preview(this.map, this.key, { isStale: false, signal });
-    return results[0]?.entry ? entryOf(this.map, results[0].entry) : null;
+    return results[0]?.entry ? described(entryOf(this.map, results[0].entry), signal) : null;
   }
 
   /**
@@ -132,7 +132,7 @@ class Write {
    */
   async takeExpiry(signal) {
     const current = await get(this.map, this.key, { isStale: false, signal });
-    if (current?.revision !== this.revision) return { succeeded: false, revision: '0', current };
+    if (current?.revision !== this.revision) return { succeeded: false, revision: '0', current: await described(current, signal) };
     const isForEver = current.expiresAtMs === 0;
     const leftMs = current.expiresAtMs - Date.now();
     if (!isForEver && leftMs < TTL_LEAST_MS) return { succeeded: false, revision: '0', current, isExpiring: true };
