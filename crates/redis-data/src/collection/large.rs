@@ -6,12 +6,12 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raftmap_state::redis::header::{self, Hidden};
+use raftmap_state::redis::kind::{DUE_NOW, Forms, Kind, Layout, Type};
 use raftmap_state::redis::row::ITEMS;
+use raftmap_state::redis::score::{position, score_at};
 
-use super::kind::{DUE_NOW, Forms, Kind, Layout, Type};
 use super::ranks::{LAST_POSITION, Ranks};
 use super::rows::{Encoded, Rows};
-use super::score::{position, score_at};
 use crate::source::Pairs;
 
 const END: &[u8] = &[ITEMS + 1];

@@ -9,12 +9,12 @@
 
 use bytes::{Buf, Bytes};
 use raftmap_state::redis::row::LONG_MEMBERS;
+use raftmap_state::redis::score::{SORTED_MEMBER_BYTES_MAX, position, score_at};
 
 use super::label::Label;
 use super::large::{Element, Large, digest_of, row_name};
 use super::ranks::{self, LAST_POSITION, TOP};
 use super::rows::after;
-use super::score::{SORTED_MEMBER_BYTES_MAX, position, score_at};
 
 /// A longer member is long, and its stem has this many of its bytes.
 const SHORT_BYTES_MAX: usize = 128;

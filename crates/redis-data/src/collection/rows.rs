@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use raftmap_state::redis::kind::DUE_NOW;
 use raftmap_state::{ElementChanges, ElementsId};
 
-use super::kind::DUE_NOW;
 use super::skipped::Skipped;
 use crate::memory::{memory_of_rows, meter};
 use crate::refusal::Refusal;

@@ -2,11 +2,11 @@
 
 use bytes::{Buf, Bytes};
 use raftmap_state::redis::header::{self, due_ms};
+use raftmap_state::redis::kind::{HEADER_BYTES, Kind, Layout, Type, parse_header};
 use raftmap_state::redis::row::{BY_FIELD, BY_TIME, ITEMS};
 use raftmap_state::{DiskEngine, ElementView, ElementsId, MapName, Reader, Record, StateError};
 
 use super::field_expiry::{field_row, time_row};
-use super::kind::{HEADER_BYTES, Kind, Layout, Type, parse_header};
 use super::large::{Element, digest_in, digest_of, row_name};
 use crate::codec::{take_bytes, take_u64};
 

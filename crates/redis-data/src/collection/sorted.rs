@@ -2,10 +2,10 @@
 //! one](super::members). It is valid until the set changes.
 
 use bytes::Bytes;
+use raftmap_state::redis::score::{position, score_at};
 
 use super::large::digest_of;
 use super::ranks::{LAST_POSITION, Ranks};
-use super::score::{position, score_at};
 use super::{Collection, Form, Kind, LENGTHS_BYTES, small_rank};
 use crate::source::Pairs;
 

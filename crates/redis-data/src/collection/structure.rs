@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use raftmap_state::ElementChanges;
+use raftmap_state::redis::kind::{Forms, Type};
 
-use super::kind::{Forms, Type};
 use super::list::List;
 use super::rows::{Encoded, Rows, Stored};
 use super::stream::Stream;

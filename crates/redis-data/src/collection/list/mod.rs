@@ -9,9 +9,9 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
+use raftmap_state::redis::kind::{Forms, HEADER_BYTES, Layout, Type, parse_header};
 
 use self::runs::{Items, Runs};
-use super::kind::{Forms, HEADER_BYTES, Layout, Type, parse_header};
 use super::rows::{Encoded, Rows, Stored};
 use super::{SMALL_BYTES_MAX, SMALL_LEN_MAX};
 use crate::codec::{LENGTH_BYTES, put_bytes, take_bytes};

@@ -8,9 +8,9 @@ use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 use raftmap_state::redis::header::{ListHeader, Run, encode_list, len_of};
+use raftmap_state::redis::kind::{DUE_NOW, Forms};
 
 use super::holes::{self, BLOCK_LEN, Positions};
-use crate::collection::kind::{DUE_NOW, Forms};
 use crate::collection::rows::{Encoded, REMOVED_MAX, Rows, STEP_ROWS};
 
 /// Above this number of runs, short ones are joined.

@@ -5,12 +5,12 @@ use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes};
 use raftmap_state::redis::header::DeletedConsumer;
+use raftmap_state::redis::kind::Forms;
 use raftmap_state::redis::row::{GROUPS, OF_GROUPS};
 
 use super::id::StreamId;
 use super::{Stream, id_of};
 use crate::codec::{take_count, take_u64};
-use crate::collection::kind::Forms;
 use crate::collection::rows::{after, one_step};
 
 /// The byte after the number of a group.

@@ -7,11 +7,11 @@ use std::ops::RangeInclusive;
 
 use bytes::Bytes;
 use raftmap_state::redis::header::{DeletedConsumer, Head, StreamRemovals};
+use raftmap_state::redis::kind::DUE_NOW;
 use raftmap_state::redis::row::ITEMS;
 
 pub(crate) use self::groups::{Consumer, Group, Pending};
 use self::id::StreamId;
-use super::kind::DUE_NOW;
 use super::rows::{Encoded, REMOVED_MAX, Rows, Stored, after};
 use crate::codec::{encode_all, take_all};
 use crate::refusal::{Refusal, WRONG_TYPE};
