@@ -1,7 +1,9 @@
 //! `raftmap-sim`: simulates clusters with many seeds, and reports the first that breaks a guarantee.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
+use std::panic::PanicHookInfo;
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -87,14 +89,15 @@ struct Summary {
     failure: Option<String>,
 }
 
+const RUN: &str = "cargo run --profile simulator -p raftmap-sim --";
+
 /// Allocations take a fifth of the time of a run.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
-    // A panic is a result of a run, which is printed once, with its seed.
-    std::panic::set_hook(Box::new(|_| {}));
+    std::panic::set_hook(Box::new(on_panic));
     match simulate(&arguments) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
@@ -105,8 +108,24 @@ fn main() -> ExitCode {
     }
 }
 
+thread_local! {
+    /// The seed that this thread runs.
+    static SEED: Cell<u64> = const { Cell::new(0) };
+}
+
+/// A panic is a result of a run, which is printed once, with its seed. A release build cannot continue to that point.
+fn on_panic(panic: &PanicHookInfo<'_>) {
+    if cfg!(panic = "abort") {
+        let seed = SEED.get();
+        println!("\nseed {seed} breaks a guarantee:\n{panic}\n");
+        println!("to shrink it, add your other options to: {RUN} --seed {seed} --seeds 1");
+        std::process::exit(1);
+    }
+}
+
 impl Arguments {
     fn plan(&self, seed: u64) -> Plan {
+        SEED.set(seed);
         let choice = Choice { nodes: self.nodes, classes: self.faults.iter().copied().collect() };
         let mut plan = Plan::draw(seed, &choice);
         if let Some(only) = &self.only {
@@ -117,7 +136,7 @@ impl Arguments {
 
     /// The command that repeats a seed.
     fn command(&self, seed: u64, only: &[usize]) -> String {
-        let mut command = format!("cargo run --release -p raftmap-sim -- --seed {seed} --seeds 1");
+        let mut command = format!("{RUN} --seed {seed} --seeds 1");
         if let Some(nodes) = self.nodes {
             command += &format!(" --nodes {nodes}");
         }
