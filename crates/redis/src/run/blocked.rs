@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use raftmap_redis_data::command::{Wait, Wanted};
+use raftmap_redis_data::command::Wait;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::runner::Runner;
@@ -18,9 +18,6 @@ use crate::unit::{Task, Unit, UnitResult, WaiterId};
 
 /// The pause before waiters are woken again, if that has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
-/// A waiter behind others makes its first attempt after this time, or half of its own. The attempt needs a round trip,
-/// which the workers of a busy queue mostly save.
-const FIRST_DELAY: Duration = Duration::from_millis(250);
 
 async fn follow(runner: Arc<Runner>, database: usize, key: Bytes) {
     let (map, keys) = (runner.databases.get(database), [key]);
@@ -50,9 +47,6 @@ pub(super) struct Place {
     pub(super) missed: Arc<Notify>,
     /// Its first attempt.
     pub(super) first: Arc<Unit>,
-    /// Whether others wait before it at all its keys. A draft that serves them goes on to it, so its own attempt is only
-    /// needed for a null reply or an error.
-    pub(super) is_behind_others: bool,
 }
 
 /// The result of a waiter, if a draft serves it.
@@ -62,15 +56,10 @@ impl Place {
     pub(super) fn take(waiters: &SharedWaiters, unit: &Arc<Unit>, wait: &Wait) -> (Self, Served) {
         let (missed, (result, served)) = (Arc::new(Notify::new()), oneshot::channel());
         let waiter = Waiter { unit: Arc::clone(unit), result, missed: Arc::clone(&missed) };
-        let (is_behind_others, id) = {
-            let mut waiters = waiters.lock();
-            let takes_element = matches!(wait.wanted, Wanted::Element(_));
-            let is_behind = takes_element && waiters.has_unclaimed_at_all(&wait.keys, &wait.wanted);
-            (is_behind, waiters.add(wait.keys.clone(), &wait.wanted, waiter))
-        };
+        let id = waiters.lock().add(wait.keys.clone(), &wait.wanted, waiter);
         let first = Unit::of(Task::Wake { keys: unit.keys().cloned().collect(), new: Some(id) });
         let first = Arc::new(Unit { claim: unit.claim.clone(), ..first });
-        (Self { waiters: waiters.clone(), id, missed, first, is_behind_others }, Served(served))
+        (Self { waiters: waiters.clone(), id, missed, first }, Served(served))
     }
 }
 
@@ -103,22 +92,13 @@ pub(crate) fn wait_here<F: FnOnce()>(
 ) -> impl Future<Output = UnitResult> + use<F> {
     let (place, served) = Place::take(&runner.of(database).waiters, unit, wait);
     let (runner, keys) = (Arc::clone(runner), wait.keys.clone());
-    let delay = wait.timeout.map_or(FIRST_DELAY, |time| FIRST_DELAY.min(time / 2));
     served.or(async move {
         let (place, map, watched) = (place, runner.databases.get(database), &runner.of(database).watched);
         let start = |key| tokio::spawn(follow(Arc::clone(&runner), database, key));
         // However short its time is, it takes what is there.
-        let first =
-            || run_one(&runner, map, &place.first, Origin::Server).inspect(|_| place.first.release_memory());
-        if !place.is_behind_others {
-            first().await?;
-        }
+        run_one(&runner, map, &place.first, Origin::Server).inspect(|_| place.first.release_memory()).await?;
         found_nothing();
         let _watched: Vec<_> = keys.iter().map(|key| watched.watch(key, start)).collect();
-        if place.is_behind_others {
-            let _due = timeout(delay, leave.run_until_cancelled(place.missed.notified())).await;
-            first().await?;
-        }
         while leave.run_until_cancelled(place.missed.notified()).await.is_some() {
             leave.run_until_cancelled(wake(&runner, map, &keys)).await;
         }

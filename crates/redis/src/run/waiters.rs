@@ -51,15 +51,6 @@ impl<W> Waiters<W> {
         self.last_id
     }
 
-    /// Whether each of these keys has a waiter for the same thing that no draft has claimed.
-    pub(super) fn has_unclaimed_at_all(&self, keys: &[Bytes], wanted: &Wanted) -> bool {
-        keys.iter().all(|key| {
-            let queue = self.queues.get(key).into_iter().flatten().find(|(of, _)| of == wanted);
-            // Drafts claim from the front.
-            queue.and_then(|(_, queue)| queue.last()).is_some_and(|last| !self.all[last].is_claimed)
-        })
-    }
-
     /// What the waiters of a key want.
     pub(super) fn wanted_at(&self, key: &[u8]) -> Vec<Wanted> {
         self.queues.get(key).into_iter().flatten().map(|(wanted, _)| wanted.clone()).collect()

@@ -58,15 +58,8 @@ pub(super) async fn wait_here(
     server.borrow_mut().waiting.insert(place.id, Rc::clone(call));
     let waiting = async move {
         let place = place;
-        if !place.is_behind_others {
-            run_here(server, None, &place.first).await;
-        }
+        run_here(server, None, &place.first).await;
         server.borrow_mut().watch(&wait.keys);
-        if place.is_behind_others {
-            // Without a timer, so that a command is stuck if it needs one.
-            leave.run_until_cancelled(place.missed.notified()).await;
-            run_here(server, None, &place.first).await;
-        }
         let wake = Arc::new(Unit::of(Task::Wake { keys: wait.keys, new: None }));
         while leave.run_until_cancelled(place.missed.notified()).await.is_some() {
             leave.run_until_cancelled(run_here(server, None, &wake)).await;
