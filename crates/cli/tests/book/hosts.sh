@@ -4,17 +4,18 @@
 # Each host has its own address, and its own /etc and /var below the folder `hosts`. All hosts share /mnt and the
 # working directory, so the test skips the steps that copy a file to another machine.
 
-# A random part of 127.0.0.0/8, so that concurrent pages can all use the default ports.
-net=127.$((RANDOM % 250 + 1)).$((RANDOM % 250 + 1))
+# Each shell has its own part of 127.0.0.0/8, so that concurrent pages can all use the default ports.
+net=127.$(($$ / 250 % 250 + 1)).$(($$ % 250 + 1))
 declare -A service_pids
 
 # Runs the command $2 on the host $1. host1 has the address $net.11, new1 has $net.21, and staging1 has $net.31.
+# 0.0.0.0 becomes the host's address.
 on() {
     local host=$1 output code
     mkdir -p "hosts/$host"/{etc/default,etc/raftmap/certs,var/lib/raftmap} mnt/backups
     output=$(mktemp -p hosts)
     eval "$(sed -E "s/\bhost([1-9])/$net.1\1/g; s/\bnew([1-9])/$net.2\1/g; s/\bstaging([1-9])/$net.3\1/g
-        s#/(etc|var)/#hosts/$host&#g; s#/mnt/#mnt/#g" <<< "$2")" > "$output" 2>&1
+        s#/(etc|var)/#hosts/$host&#g; s#/mnt/#mnt/#g" <<< "${2//0.0.0.0/$host}")" > "$output" 2>&1
     code=$?
     sed -E "s/$net\.1/host/g; s/$net\.2/new/g; s/$net\.3/staging/g; s#hosts/$host##g; s#mnt/#/mnt/#g" "$output"
     return $code
@@ -30,7 +31,12 @@ systemctl() {
             "run_$unit" > "$host-$unit.log" 2>&1 &
             service_pids[$host-$unit]=$!
             ;;
-        stop) kill "${service_pids[$host-$unit]}" && wait "${service_pids[$host-$unit]}" && unset "service_pids[$host-$unit]" ;;
+        stop)
+            local pid=${service_pids[$host-$unit]}
+            unset "service_pids[$host-$unit]"
+            if [ "$pid" ]; then kill "$pid" && wait "$pid"; fi
+            ;;
+        restart) systemctl stop "$unit" && systemctl start "$unit" ;;
         *) return 1 ;;
     esac
 }
@@ -54,14 +60,29 @@ install() { command install "${@:5}"; }
 # Only checks that the path in `chown -R USER: PATH` exists.
 chown() { test -e "$3"; }
 
-# Keeps the warnings about retries out of the output.
-etcdctl() { command etcdctl "$@" 2>> etcdctl.log; }
+# Keeps warnings out of the output. Repeats a refused change of members, as the page tells the reader to.
+etcdctl() {
+    until command etcdctl --dial-timeout 60s --command-timeout 60s "$@" 2>> etcdctl.log; do
+        [[ $* == *' member '* ]] || return 1
+        sleep 1
+    done
+}
+
+# Gives `config check` the two paths that the package's raftmap.toml sets.
+raftmap() {
+    if [ "$1" = config ]; then
+        local -x RAFTMAP_DATA=hosts/$host/var/lib/raftmap/data RAFTMAP_CERTS=hosts/$host/etc/raftmap/certs
+    fi
+    command raftmap "$@"
+}
 
 # For the hidden blocks.
 
 retry() { until on admin "$1" > /dev/null; do sleep 0.1; done; }
 
 etcd_ready() { until grep -qs 'ready to serve' "$1-etcd.log"; do sleep 0.1; done; }
+
+copy_settings() { mkdir -p settings && cp hosts/host1/etc/raftmap/raftmap.toml settings; }
 
 # Kills the unit $1 on the hosts that follow, and deletes its data.
 lose() {
@@ -104,7 +125,6 @@ new_cluster() {
 # Deletes the cluster of `raftmap etcd`, and writes the settings of three members.
 set_up_etcd_hosts() {
     lose etcd {host,new}{1,2,3}
-    export ETCDCTL_DIAL_TIMEOUT=60s ETCDCTL_COMMAND_TIMEOUT=60s
     for n in 1 2 3; do
         on host$n "printf 'ETCD_%s\n' NAME=m$n INITIAL_ADVERTISE_PEER_URLS=http://host$n:2380 ADVERTISE_CLIENT_URLS=http://host$n:2379 \
             INITIAL_CLUSTER=m1=http://host1:2380,m2=http://host2:2380,m3=http://host3:2380 > /etc/default/etcd"
