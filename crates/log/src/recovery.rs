@@ -1,4 +1,7 @@
 //! Reads the whole log at the start and finds its end.
+//!
+//! It replays batches until one is missing or invalid. A [`Survey`] of all later blocks then tells an interrupted write
+//! from damage. A `(u64, u32)` locates a block: the number of its segment, or *generation*, and its number in it.
 
 use bytes::Bytes;
 use raftmap_raft::{Base, LogIndex, Membership, Payload, Term};
@@ -15,11 +18,10 @@ use crate::index::{Index, Span};
 use crate::replay::Replay;
 use crate::segment::SegmentFolder;
 
-/// The result of reading the log.
 pub(crate) struct FoundLog {
     /// The valid entries.
     pub(crate) index: Index,
-    /// The base of the log.
+    /// The record that marks the start of a compacted log.
     pub(crate) base: Option<Base>,
     /// The memberships among the entries.
     pub(crate) memberships: Vec<(LogIndex, Membership)>,
@@ -29,11 +31,11 @@ pub(crate) struct FoundLog {
     pub(crate) term: Term,
     /// Where to write next, unless the log must first be cut or restarted.
     pub(crate) next: Position,
-    /// Whether the last block before `next` is a mark, or there is none.
+    /// Whether the last block before `next` is a *mark*, which proves that all before it was synced. Also true without
+    /// blocks.
     pub(crate) marked: bool,
     /// Whether everything was read from the disk itself.
     pub(crate) from: ReadFrom,
-    /// How the log ends.
     pub(crate) ending: Ending,
     /// If set, cutting the log at the damage is not enough: it must be restarted at this base, without entries.
     pub(crate) restart_from: Option<Base>,
@@ -80,8 +82,7 @@ struct Recovery<'a, D: Disk> {
 }
 
 impl<D: Disk> Recovery<'_, D> {
-    /// Reads batch after batch. Returns why there is no further one, the generation and block number where that was found, and
-    /// a survey of everything after it.
+    /// Reads batch after batch. Returns why there is no further one, where it stopped, and a survey of the rest.
     fn run(&mut self) -> Result<(Missing, (u64, u32), Survey), OpenError> {
         let (mut current, mut next) = (AlignedBuffer::default(), AlignedBuffer::default());
         if !self.load(self.at.generation, &mut current)? {
@@ -98,6 +99,7 @@ impl<D: Disk> Recovery<'_, D> {
         loop {
             let missing = self.take_batches(&current)?;
             let here = (self.at.generation, self.at.block_number);
+            // `Old` means that nothing more was written to this segment, so the log may continue in the next one.
             if missing != Missing::Old || !self.load(here.0 + 1, &mut next)? {
                 return self.survey(missing, here, &current);
             }

@@ -4,8 +4,8 @@
 //! A file depends on the file that defines a name, not on those that re-export it. Method calls are not
 //! imports: a module and the child files that add `impl` blocks to its type form no circle.
 //!
-//! The rule for folders compares the entries of each folder, where a subfolder counts as one entry. The
-//! folder's own `mod.rs` or `lib.rs` is not among them: it may use one file of a subfolder and serve another.
+//! The rule for folders compares the entries of each folder, where a subfolder counts as one entry. The folder's own
+//! `mod.rs` or `lib.rs` is not among them: it may use one file of a subfolder and be used by another.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,16 +1,16 @@
-//! How large values and writes may be.
+//! How large values and writes may be. A *unit* is one command, script or transaction.
 
 use crate::memory::{meter, work_bytes_of};
 use crate::refusal::{Refusal, UNEXPECTED};
 
-/// The highest `value_bytes_max`. With its room and its encoding, a value must stay below the ceiling of the map.
+/// The highest `value_bytes_max`. With `ROOM_BYTES` twice and its encoding, a value must still fit into the map.
 const VALUE_BYTES_CEILING: usize = 60 << 20;
 /// The highest `write_bytes_max` and `write_keys_max`. A request must fit into one message between servers.
 const WRITE_BYTES_CEILING: usize = 256 << 20;
 const WRITE_KEYS_CEILING: usize = 4_000_000;
 
-/// Libraries add to a job after they have taken it, such as an error or a count of attempts. So an argument may exceed
-/// the limit by this much, and what a script makes of it by as much again.
+/// Job queues add data to a job that they have taken, such as an error or a count of attempts. So an argument may
+/// exceed the limit by this much, and what a script makes of it by as much again.
 const ROOM_BYTES: usize = 64 << 10;
 
 /// With less memory, the largest write is smaller by default.
@@ -150,12 +150,12 @@ impl Limits {
         Err(unit_too_large(&format!("move or rewrite up to {limit} bytes of stored data ({remedy})")))
     }
 
-    /// Libraries read all jobs that are due with one command, so this grows with what they may write.
+    /// The limit of replies. It grows with that of writes, because job queues read all due jobs with one command.
     pub fn reply(&self) -> ReplyLimit {
         ReplyLimit(self.memory_base().saturating_mul(HELD_FACTOR))
     }
 
-    /// A lower limit for writes does not keep anyone from reading or removing what is stored.
+    /// The limit of writes, but at least its default: a lower setting must not prevent reading or removing stored data.
     fn memory_base(&self) -> usize {
         self.write_bytes_max.max(Self::for_memory(self.memory_bytes).write_bytes_max)
     }

@@ -1,4 +1,5 @@
-//! All changes to Lua 5.1, each with its reason. `build.rs` applies them. They call the functions in `additions.h`.
+//! All changes to Lua 5.1, each with its reason. `build.rs` applies them. They call the functions in `additions.h`. The
+//! *hook* is the callback in which `src/budget.rs` stops a script that takes too much time or memory.
 
 /// The range checks of `unpack` and of tables rely on signed overflow, so it must wrap (CVE-2025-46817).
 pub(crate) const COMPILER_FLAG: &str = "-fwrapv";
@@ -23,17 +24,17 @@ pub(crate) const EDITS: &[(&str, &str, &str)] = &[
     ("lstate.h", "#endif", "#include \"additions.h\"\n$0"),
     ("lstate.c", "g->gcdept = 0;", "$0 g->checked_at = 0; g->unchecked_bytes = 0; g->is_out_of_memory = 0;"),
 
-    // Lua hashes only 32 bytes of a string. Similar jobs would collide, and take quadratic time.
+    // Lua hashes only 32 bytes of a string. Long strings that differ little would collide, and take quadratic time.
     ("lstring.c", "step = (l>>5)+1;", "step = 1;"),
     ("lstring.c", "for (l1=l;", "for (l1=hash_end(str, l, &h);"),
 
-    // The hook becomes due through time and allocations. Each jump and each call checks that.
+    // The hook is due each second, and after each allocated MiB. Each jump and each call checks that.
     ("lmem.c", "if (block == NULL && nsize > 0)", "if (nsize > osize) note_allocation(L, nsize - osize, !block); $0"),
     ("ldo.c", "ar.event = event;", "before_hook(L); $0"),
     ("ldo.c", "return PCRLUA;", "check_soon(L); $0"),
     ("ldo.c", "n = (*curr_func(L)->c.f)(L);", "check_now(L); $0"),
     ("lvm.c", "luai_threadyield(L);", "check_soon(L);"),
-    // For an error of the hook, the handler of `xpcall` would run without hooks.
+    // An error from the hook skips the handler of `xpcall`, which would run without the hook, and so without limits.
     ("ldebug.c", "if (L->errfunc != 0)", "if (L->errfunc != 0 && L->allowhook)"),
 
     // These loops of library functions can take long or leave much garbage, so they call the hook when it is due.

@@ -25,7 +25,7 @@ use super::values::from_reply;
 
 /// What one run of a script needs from its server.
 pub trait Host {
-    /// Stands for the user. Runs share an engine only if this is the same allocation.
+    /// Identifies the user. Two runs share a Lua engine only if they return the same pointer.
     fn user(&self) -> Arc<dyn Any>;
 
     /// Checks that the user may run a command in a database.
@@ -85,7 +85,7 @@ pub(super) fn with_script(
     }));
     let reply = run();
     let Some(mut running) = RUNNING.take() else { unreachable!("nothing else takes it") };
-    // The caller finds out why, and discards the reply.
+    // The draft has failed. The caller checks it too, and discards this reply.
     if running.draft.check().is_err() {
         return Ok((Reply::Null, running.draft, None));
     }

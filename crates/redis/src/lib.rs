@@ -2,8 +2,8 @@
 //! sets, lists, streams, expiry, transactions and scripts. A failover loses no acknowledged write.
 //!
 //! Commands run on this server, on a snapshot of its state. Their changes become one transaction of the map, with the
-//! condition that the keys they have read are still the same. If they are not, the commands run again. Applying an entry
-//! needs no knowledge of Redis. Outside of this crate, only reads of a large hash as one value decode its formats.
+//! condition that the keys they have read are still the same. If they are not, the commands run again. Applying an
+//! entry needs no knowledge of Redis.
 //!
 //! | term | meaning |
 //! |---|---|
@@ -119,7 +119,7 @@ impl RedisPortOptions {
     /// # Errors
     /// If a limit is out of its range.
     pub fn held_bytes_needed(&self) -> io::Result<usize> {
-        // A part of that memory is only for small requests.
+        // Add a quarter, because a part of that memory is only for small requests.
         Ok(self.limits()?.request_bytes_max() / 4 * 5)
     }
 }
@@ -249,7 +249,6 @@ impl RedisPort {
     }
 }
 
-/// Updates the rate of commands.
 async fn sample(stats: &Stats) {
     loop {
         sleep(SAMPLE_INTERVAL).await;

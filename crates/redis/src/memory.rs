@@ -1,4 +1,4 @@
-//! A client's share of the [working memory](raftmap_redis_data::memory).
+//! A client's share of the [working memory](raftmap_redis_data::memory), the pool for drafts and replies.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use raftmap_redis_data::memory::{Share, UNCOUNTED_BYTES_MAX, claimed_for_reply, 
 use raftmap_redis_data::refusal::Refusal;
 use tokio::time::{sleep, timeout};
 
-/// What the indexes of tables take beyond this part of the memory is missing from the pool.
+/// The indexes of tables may take 1/64 of the memory. Any excess reduces what a command may use.
 const INDEX_DIVISOR: usize = 64;
 
 /// Long enough for a large write that is ahead.
@@ -52,7 +52,7 @@ impl Claim {
             if room >= bytes.min(work_bytes()) {
                 let least = room.min(bytes + bytes / 8);
                 self.held.hold_within(least + unflushed, time).await.map_err(|_| FULL)?;
-                // The unit that has made room may have left its rows.
+                // A large write may have ended during the wait. If its rows are still in memory, start again.
                 if self.node.large_batch_bytes() <= unflushed {
                     self.held.hold(least).map_err(|_| FULL)?;
                     self.raise(room.min(2 * bytes));

@@ -1,7 +1,7 @@
 //! A protobuf message that is already encoded.
 //!
-//! connectrpc compiles each call anew for its message types, at about 30 kB a call. All calls of [`super::Grpc`] pass
-//! it this one type, so they share one copy. The traits here only hand the bytes through.
+//! connectrpc compiles each call anew for its message types, at about 30 kB of code each. All calls of [`super::Grpc`]
+//! pass it this one type, so they share one copy. The traits here only hand the bytes through.
 
 use buffa::encoding::Tag;
 use buffa::view::OwnedView;

@@ -43,7 +43,7 @@ pub struct Grpc {
 }
 
 impl Grpc {
-    /// Makes the calls on a connection that `send` sends requests on.
+    /// Uses an existing connection. `send` sends one HTTP request on it.
     pub(super) fn new(
         send: impl Fn(Request<ClientBody>) -> Sending + Send + Sync + 'static,
         config: ClientConfig,
@@ -89,7 +89,7 @@ impl Grpc {
                 request,
                 options,
             );
-            // An error is repeated, so that it cannot be taken for the end.
+            // After an error, the stream keeps returning it, so that a failed call never looks complete.
             let messages = stream::unfold(call.await?, async |mut call| {
                 let message = call.message::<Encoded>().await.transpose()?;
                 Some((message.map(|message| message.bytes().clone()), call))

@@ -27,7 +27,7 @@ use crate::error::{self, Error};
 /// Enough for a header and a small key.
 const INITIAL_BYTES: usize = 256;
 
-/// Rows of a long range up to this size are not counted: the limit of long responses bounds their memory.
+/// Rows of a long range up to this size reserve no memory, since only a limited number of long responses run at once.
 const UNCOUNTED_BYTES_MAX: usize = 2 << 20;
 
 /// The most that is counted for the keys of sorted ranges, with ample memory. The largest sort must still fit.
@@ -94,6 +94,7 @@ impl Document {
     }
 
     fn varint(&mut self, Field(number, _): Field, value: u64) {
+        // A protobuf tag: the field number, then three bits for the wire type, which is 0.
         self.tail.push(number << 3);
         encode_varint(value, &mut self.tail);
     }
@@ -189,8 +190,8 @@ impl Document {
         }
     }
 
-    /// Waits until a long response may be sent, and holds no rows meanwhile. Returns what it must keep while it reads, and
-    /// until it is sent.
+    /// Waits until a long response may be sent, and holds no rows meanwhile. Returns two guards. Keep the first while
+    /// rows are read, and the second until the response is sent.
     async fn admit(&mut self, call: &Call) -> Result<(impl Send + use<>, HeldMemory), Error> {
         let sorted = self.long.iter().map(|(_, rows)| rows.selection.sorted_bytes()).sum::<usize>();
         let (of_sorted, memory) = (call.http.memory(), call.http.memory());
@@ -202,6 +203,7 @@ impl Document {
         {
             return Ok(((permit, of_sorted), memory));
         }
+        // Free the rows of the first pass before waiting. The second pass reads them again.
         self.long.iter_mut().for_each(|(before, rows)| rows.take_back(before));
         let permit = call.long_response().await?;
         let time = call.node_call().deadline.saturating_duration_since(Instant::now());
@@ -230,7 +232,7 @@ impl Document {
                         send(piece).await?;
                         continue;
                     }
-                    // In copies, so that a large row is gone before the next one is read.
+                    // Send copies: slices would keep a large row in memory while the next one is read.
                     for part in piece.chunks(PIECE_BYTES) {
                         send(Bytes::copy_from_slice(part)).await?;
                     }

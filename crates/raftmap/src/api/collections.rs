@@ -1,7 +1,8 @@
 //! Carries out `Collections/Decode`: turns a Redis collection into the lines that the console shows.
 //!
-//! It reads no state. The page sends a value, learns which elements have its first items, reads them with its user's
-//! rights, and sends them, too. So `raftmap console` can decode by itself, whatever version the servers have.
+//! It reads no state. A large collection has its items in separate rows, the *elements* of its key. The console's page
+//! sends the key's value, and receives the ranges of rows with the first items. It reads them with its user's rights,
+//! and calls again with these rows. So `raftmap console` can decode by itself, whatever version the servers have.
 
 use bytes::{Buf, Bytes};
 use raftmap_proto::v1::{DecodeRequest, DecodeResponse, ElementPreview, ItemLine, ItemPart, KeyRange};
@@ -57,6 +58,7 @@ fn ranges_of_items(kind: Type, layout: Layout, value: &Bytes) -> Option<Vec<KeyR
         Type::List => {
             let ListHeader { runs, unswept, .. } = ListHeader::decode(value)?;
             let (runs, unswept) = (runs.into_iter().map(|run| run.positions), unswept?);
+            // Stop at the first run of positions in which removed items may still have rows.
             let swept = runs.take_while(|run| run.start.max(unswept.start) >= run.end.min(unswept.end));
             let name = |position: u64| row(ITEMS, &position.to_be_bytes());
             swept.map(|run| KeyRange { start: name(run.start), end: name(run.end) }).collect()
@@ -135,7 +137,7 @@ fn whole(bytes: impl Into<Bytes>) -> ItemPart {
     ItemPart { bytes: beginning.len() as u64, beginning }
 }
 
-/// Splits off the first `len` bytes, even if not all of them are known.
+/// Splits off the first `len` bytes. A part has its full size in `bytes`, but may hold only its `beginning`.
 fn take(rest: &mut ItemPart, len: usize) -> Option<ItemPart> {
     rest.bytes = rest.bytes.checked_sub(len as u64)?;
     Some(ItemPart { beginning: rest.beginning.split_to(len.min(rest.beginning.len())), bytes: len as u64 })

@@ -1,4 +1,4 @@
-//! What a node remembers for its summary, and for Redis' `INFO`.
+//! Cached figures for a node's summary and for Redis' `INFO`: the number of keys, the size on disk, and the last backup.
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,4 +1,7 @@
 //! One watch of a node's map: reads its changes page by page, and sleeps until its keys change again.
+//!
+//! The [`Watcher`] is its position among the changes. Its [`Interest`] has a *signal*, which the node raises with the
+//! index of the first entry that changes a watched key. So a watch that has caught up can skip all entries before that.
 
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
@@ -12,7 +15,6 @@ use super::watches::{CONFIRMED_FOR, Interest};
 use super::{Node, Shared};
 use crate::api::{Call, Code, Failure, ReadOptions, WatchPages, Watching};
 
-/// A watch of a node's map.
 struct NodeWatch {
     /// Weak, so that a watch does not keep the node running.
     node: Weak<Shared>,

@@ -37,9 +37,9 @@ const INSECURE_CLUSTER: &str = "insecure";
 pub struct Startup {
     /// The servers of the cluster. If there are none, the data directory must exist.
     pub members: Vec<ServerAddresses>,
-    /// `None`: that of the data directory, or else of the only certificate.
+    /// This server's ID. `None`: take it from the data directory, or else from the only certificate.
     pub id: Option<NodeId>,
-    /// `None`: that of the certificate.
+    /// The cluster's name. `None`: take it from the certificate.
     pub cluster: Option<ClusterName>,
     /// Its certificates.
     pub certificates: Certificates,
@@ -92,7 +92,8 @@ impl Startup {
         // A replacement at another address has joined later, and is not in the list.
         let has_joined = identity.founding_members().iter().all(|member| member.node != own);
         let has_replaced = has_its_address || (has_joined && listed.is_some() && self.listed(own).is_none());
-        // With such a list it cannot know that it has moved, and would dial the old addresses, too.
+        // Refuse a list that has only new addresses, and names this server by its predecessor's ID. The server could
+        // not tell that it has moved, and would dial the old addresses, too.
         let is_known =
             |member: &ServerAddresses| identity.addresses().any(|it| is_at(it, &member.peer_address));
         if self.id != Some(own)
@@ -124,7 +125,7 @@ impl Startup {
         }
     }
 
-    /// Creates the data directory. Waits as long as that needs an operator.
+    /// Creates the data directory. If an operator must act first, it logs the next step and waits.
     pub fn create<'a>(&'a self, data: &'a Path) -> BoxFuture<'a, Result<(), OpenFailure>> {
         Box::pin(async move {
             self.check_is_empty(data)?;
@@ -245,8 +246,8 @@ impl Startup {
         is_running.then_some(known).ok_or_else(|| "they are no running cluster with this name".to_owned())
     }
 
-    /// Returns if this server has made itself an initial member while the others were down, and they turn out to be a
-    /// cluster with other initial members. They would refuse it forever.
+    /// Completes only if this server has made itself an initial member while the others were down, and they turn out to
+    /// be a cluster with other initial members. They would refuse it forever.
     pub fn is_late<'a>(&'a self, node: &'a Node) -> BoxFuture<'a, String> {
         Box::pin(async move {
             let identity = node.identity();

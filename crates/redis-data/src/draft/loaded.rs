@@ -2,7 +2,7 @@
 
 const BYTES_MAX: usize = 4 << 20;
 
-/// The slots whose content was loaded or decoded since the last were freed.
+/// A draft has one *slot* for each key. These are the slots that it has loaded or decoded since it last freed any.
 #[derive(Default)]
 pub(super) struct Loaded {
     indexes: Vec<usize>,
@@ -12,7 +12,7 @@ pub(super) struct Loaded {
 impl Loaded {
     pub(super) fn add(&mut self, index: usize, bytes: usize) {
         self.indexes.push(index);
-        // One value never reaches the limit alone. A script that keeps using it would read it for each command.
+        // One value never reaches the limit alone. Otherwise, a script would read a large value again for each command.
         self.bytes += bytes.min(BYTES_MAX / 4);
     }
 

@@ -11,7 +11,7 @@ use raftmap_state::redis::row;
 use crate::codec::take_count;
 use crate::collection::{Kind, Type};
 
-/// Whether these names and values are all elements of a key with this value.
+/// Whether `elements`, the names and values of rows, include all that the header in `value` requires.
 #[doc(hidden)]
 pub fn is_complete(value: &Bytes, elements: impl Iterator<Item = (Bytes, Bytes)>) -> bool {
     !needs_elements(value) || has_all_rows(value, elements) == Some(true)
@@ -45,12 +45,13 @@ fn has_all_rows(value: &Bytes, rows: impl Iterator<Item = (Bytes, Bytes)>) -> Op
     Some(found.items >= len && has_other_rows)
 }
 
+/// Whether a row is in one of the ranges that wait for their removal. The header does not count such rows.
 fn is_garbage(sorted: &[Garbage], name: &Bytes) -> bool {
     let started = sorted.partition_point(|(start, _)| start <= name);
     sorted[..started].last().is_some_and(|(_, end)| name < end)
 }
 
-/// Each position is an item or a hole.
+/// The number of positions. Each has an item, or is a *hole* that a removed item has left.
 fn positions_of_list(value: &Bytes) -> Option<u64> {
     let mut runs = ListHeader::decode(value)?.runs.into_iter().map(|run| run.positions);
     runs.try_fold(0_u64, |sum, run| sum.checked_add(run.end.checked_sub(run.start)?))

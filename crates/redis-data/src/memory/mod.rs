@@ -1,8 +1,9 @@
 //! The *working memory*: one pool for the drafts, scripts and replies of all clients.
 //!
-//! While a unit runs, the [`meter`] adds up what it takes, including what applying its changes will take, and raises the
-//! [`Share`] of its client. If the pool is short, the draft is discarded, and the unit runs again when there is room. So
-//! nothing waits for this memory while it holds some. A reply keeps its claim until it is sent.
+//! While a *unit* (a command, script or transaction) runs, the [`meter`] adds up what it takes, including what applying
+//! its changes will take, and raises the [`Share`] of its client. If the pool is short, the draft is discarded, and the
+//! unit runs again when there is room. So nothing waits for this memory while it holds some. A reply keeps its claim
+//! until it is sent.
 //!
 //! A committed entry cannot be refused, and a server that runs out of memory while it applies one does so again at each
 //! start. So writes are admitted by this estimate, and the rows of a large one count until they are on disk. The size
@@ -30,8 +31,8 @@ pub fn work_bytes_of(memory_bytes: usize) -> usize {
     memory_bytes / 16 * 9
 }
 
-/// Replies fill at most half of the pool. One for another server is copied, and a follower cannot let the leader's writes
-/// wait for its own clients.
+/// A reply claims twice its size, so replies fill at most half of the pool. The rest is needed to copy a reply for
+/// another server, and on a follower to apply the leader's writes, which cannot wait for that follower's clients.
 pub fn claimed_for_reply(bytes: usize) -> usize {
     2 * bytes
 }

@@ -13,7 +13,7 @@ use super::measured::Measured;
 use super::{Connection, ConnectionEnd};
 use crate::map::{MapError, Snapshot};
 
-/// For more keys, drafts divide the work.
+/// A batch with more keys runs on drafts, which divide the work.
 const KEYS_MAX: usize = 1024;
 
 pub(super) enum Gets {

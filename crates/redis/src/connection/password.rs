@@ -39,7 +39,7 @@ pub struct RedisPassword(Arc<Inner>);
 
 struct Inner {
     password: watch::Receiver<String>,
-    /// Each address has at most one check in this queue, so addresses take turns.
+    /// The checks for addresses that have not sent the right password yet. Each has at most one here, so they take turns.
     strangers: Queue<()>,
     history: Mutex<History>,
 }

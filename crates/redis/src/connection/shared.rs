@@ -21,7 +21,7 @@ pub(crate) struct Shared {
     pub(crate) runner: Arc<Runner>,
     pub(crate) relay: Arc<Relay>,
     pub(crate) mesh: Arc<Mesh>,
-    /// `None`: pops write no receipts.
+    /// A receipt returns a popped item that does not reach its client. `None`: pops write none.
     pub(crate) receipts: Option<Receipts>,
     pub(crate) scripts: Scripts,
     pub(crate) password: Option<RedisPassword>,

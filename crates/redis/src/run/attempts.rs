@@ -1,8 +1,11 @@
-//! Runs some units until their transaction is committed. [`Run::write`] is the whole path; the other methods are its
-//! steps and its special cases.
+//! Runs some *units* (commands, scripts or `MULTI` blocks) until their transaction is committed. [`Run::write`] is the
+//! whole path; the other methods are its steps and its special cases.
 //!
 //! The units run on a draft, whose transaction fails if another server has changed what they read. Then they run again,
 //! until the request timeout is over. Units that only read take the same path, and have nothing to commit.
+//!
+//! A *direct* unit, such as `SET`, is an operation of the map and needs no draft. *Waiters* are blocked commands, such
+//! as `BLPOP`. A large unit *reserves* its keys, so that later writes to them wait.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -36,10 +39,10 @@ const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 /// A large unit gets this many attempts, however long they take. The first ones reserve its keys.
 const LARGE_ATTEMPTS_MIN: usize = 5;
 
-/// Far more than the value of a large collection has once its removals are complete.
+/// A collection's header lists the ranges of rows that wait for removal. Above this size, it counts as a backlog.
 const BACKLOG_BYTES: usize = 256 << 10;
 
-/// The worker of a lane runs the units, and may stop without a result.
+/// A run in a lane. It may end without a result: to yield to another batch, or to forward its units to the leader.
 #[derive(Clone, Copy)]
 pub(super) struct InLane {
     pub(super) worker: Worker,
@@ -81,7 +84,7 @@ pub(super) struct Run<'a> {
     refused_rows: Option<Refusal>,
 }
 
-/// What has become of units on a draft.
+/// The result of running units on a draft. The inner error names the unit that could not finish, and the cause.
 pub(super) type Drafted = Result<Result<Executed, Stopped>, MapError>;
 
 /// A way to write without a draft, and so without conflicts.
@@ -351,7 +354,8 @@ impl<'a> Run<'a> {
         Ok(Some(snapshot))
     }
 
-    /// Commits the messages of a draft of another database than 0, after its changes.
+    /// Commits the messages that a draft has published. They go through database 0, so a draft of another database
+    /// needs this second commit.
     async fn publish(&self, messages: PackedTxn, has_changes: bool) -> Result<(), MapError> {
         match self.runner.databases.default_map().commit(messages).await {
             // The changes are committed, so the client must not be told that nothing was applied.
@@ -418,8 +422,7 @@ impl<'a> Run<'a> {
             return self.after_error(serving, MapError::Invalid(refusal));
         }
         let txn = txn.unpack();
-        // The value of a large collection only grows with the ranges of rows that wait for their removal. That of a list
-        // grows with its gaps, where no wait helps.
+        // A backlog shrinks by itself, so the client can retry. A list's header also grows with its gaps, which stay.
         let has_backlog = |value: &[u8]| value.len() > BACKLOG_BYTES && Type::of(value) != Type::List;
         let is_backlog = |operation: &Operation| matches!(operation, Operation::Elements(entry) if has_backlog(&entry.value));
         if txn.then.iter().any(is_backlog) {

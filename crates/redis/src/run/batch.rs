@@ -1,9 +1,9 @@
 //! The start and the end of a batch.
 //!
-//! A [`Job`] has consecutive units of one client, who waits for their [`Progress`]. A *batch* is the jobs that a lane
-//! runs on one draft. The lane's worker takes the jobs that are [`fitting`], lets [`prepare`] collect their units, runs
-//! those, and passes the outcome to [`conclude`]. A run may complete only the first units: jobs that it has not reached
-//! return to the lane.
+//! A [`Job`] has consecutive *units* (commands, scripts or `MULTI` blocks) of one client, who waits for their
+//! [`Progress`]. A *batch* is the jobs that a lane runs on one draft. The lane's worker takes the jobs that are
+//! [`fitting`], lets [`prepare`] collect their units, runs those, and passes the outcome to [`conclude`]. A run may
+//! complete only the first units: jobs that it has not reached return to the lane.
 
 use std::sync::Arc;
 use std::time::Instant;

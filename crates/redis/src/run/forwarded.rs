@@ -1,7 +1,7 @@
 //! Runs what followers forward: the leader's end of the links of [`crate::relay`].
 //!
 //! While 16 MiB of replies wait for a follower, the leader starts none of that follower's commands, and its blocked
-//! clients lose their places in line. Closing the link instead would lose the jobs in those replies.
+//! clients lose their places in line. Closing the link instead would lose the popped items in those replies.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -29,10 +29,10 @@ use crate::relay::transport::{Inbox, MEMORY_TIMEOUT, Outbox};
 use crate::relay::units::Receiver;
 use crate::unit::{self, Unit};
 
-/// How long a link stays open after its port. A server that shuts down hands its leadership over meanwhile.
+/// How long a link stays open after its port has closed. Meanwhile, the server transfers its leadership.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A leader with memory for so many of the largest requests need not count those of its followers, which limit their own.
+/// If this many of the largest requests fit into memory, forwarded ones reserve none: each follower limits its own.
 const AMPLE_REQUESTS: usize = 16;
 /// Decoded arguments take about so many times the size of their message, unless they are very short.
 const DECODED_FACTOR: usize = 3;
@@ -51,7 +51,7 @@ struct Accepted {
     /// Cancelled when the port closes.
     stop: CancellationToken,
     outbox: Outbox,
-    /// What makes each blocked command leave, by the number of its request.
+    /// The token that cancels each blocked command, by the number of its request.
     waiting: Mutex<HashMap<u64, CancellationToken>>,
     ended: CancellationToken,
 }
@@ -128,8 +128,8 @@ impl Accepted {
         }
     }
 
-    /// Reserves memory for a long message, if that is possible in time. It cannot be skipped: later ones refer to its
-    /// scripts.
+    /// Reserves memory for a long message, if that is possible in time. The message is read in any case, because later
+    /// ones refer to its scripts.
     async fn wait_for_memory(&self, message_bytes: usize) -> Option<HeldMemory> {
         let bytes_max = self.runner.limits.request_bytes_max();
         if message_bytes <= UNCOUNTED_BYTES_MAX
@@ -187,7 +187,7 @@ impl Accepted {
                     biased;
                     result = &mut attempt => break result,
                     () = &mut time_is_over => leave.cancel(),
-                    // Items stay in the map, where other servers' clients can take them.
+                    // The follower reads too slowly. Take no items for it, so that other servers' clients get them.
                     () = self.outbox.until_full() => pause.cancel(),
                 }
                 let result = attempt.as_mut().await;

@@ -1,5 +1,5 @@
-//! The parts of the port that runs use, and what they compete for: lanes, reservations, waiters, memory, and the
-//! threads of scripts.
+//! What the commands of all connections share while they run: lanes, reserved keys, blocked commands, memory, and the
+//! threads of scripts. A *unit* is one command, script or transaction.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -32,7 +32,6 @@ fn if_long(time: &CommitTime) -> Option<Duration> {
     time.shortest().filter(|shortest| *shortest >= Duration::from_millis(2))
 }
 
-/// What the runs of all connections share.
 pub(crate) struct Runner {
     pub(super) server: Arc<Server>,
     pub(super) databases: Databases,
@@ -61,7 +60,7 @@ pub(super) struct Job {
     pub(super) may_forward: bool,
     /// Whether its batch was given up once, in favor of another one. That is not repeated, so that it cannot starve.
     pub(super) has_yielded: bool,
-    /// How often a chain has discarded its draft.
+    /// How often its draft was discarded while the drafts of its lane overlapped.
     pub(super) failed_overlaps: u32,
 }
 

@@ -54,7 +54,6 @@ impl Server {
         Err(Refusal("OOM command not allowed when used memory > 'maxmemory'.".into()))
     }
 
-    /// `CONFIG`.
     pub(crate) fn config(&self, words: &[Bytes]) -> Outcome {
         match words {
             [set, name, value] if is(set, "SET") && is(name, "maxmemory") => {
@@ -83,7 +82,6 @@ fn config(words: &[Bytes], maxmemory: u64) -> Outcome {
         }
         // Libraries set this at their start, and fail if it is refused. The notifications that exist are always on.
         [set, name, _] if is(set, "SET") && is(name, "notify-keyspace-events") => Ok(OK),
-        // Setting a parameter to its current value succeeds.
         [set, pairs @ ..]
             if is(set, "SET") && !pairs.is_empty() && pairs.chunks(2).all(is_current_setting) =>
         {

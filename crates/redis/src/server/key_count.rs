@@ -1,5 +1,4 @@
-//! The number of keys, for `INFO`. Counting reads all of them, and monitors ask every few seconds, so a count is reused
-//! for some time that depends on how long it took.
+//! The number of keys, for `INFO`. Counting reads all of them, and monitors ask every few seconds, so a count is reused.
 
 use std::time::Duration;
 

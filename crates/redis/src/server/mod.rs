@@ -93,7 +93,7 @@ impl Server {
         }
     }
 
-    /// An empty claim of a connection, or of the server itself.
+    /// An empty claim on the memory for drafts and replies, for a connection or for the server itself.
     pub(crate) fn claim(&self, connection: Option<&AcceptedConnection>) -> Arc<Claim> {
         Claim::new(self.acceptor.work_memory(connection), &self.node)
     }

@@ -1,13 +1,14 @@
 //! Finds the rows of damaged values, and repairs them with the rows of another server.
 //!
-//! Servers have different addresses for one value, so it is identified by its row. A repair overwrites the record in
-//! its place. No row changes, and open views read the repaired value, too.
+//! A large value is a *record* in a value file, and its row has the record's *address*. Addresses differ between
+//! servers, so the row's key identifies the value. A repair overwrites the record in its place. No row changes, and
+//! open views read the repaired value, too.
 //!
 //! Any copy with the same revision will do, so a server that is ahead or lags can help, too. If only a whole state
 //! could be repaired, one wrong bit on each of three servers would leave no good copy.
 //!
-//! A server needs a snapshot if it must apply an entry to a damaged value that the others have already replaced. So it
-//! does if a value file is missing or truncated, or has a damaged index.
+//! A server needs a snapshot if it must apply an entry to a damaged value that the others have already replaced. It
+//! also needs one if a value file is missing or truncated, or has a damaged index.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -91,7 +92,7 @@ impl DiskEngine {
         Owner::ALL.iter().map(|owner| self.store().of(*owner).files().damaged.count()).sum()
     }
 
-    /// Up to `max` of these values, those with the fewest attempts of a repair first. It forgets those that are no longer
+    /// Up to `max` damaged values, those with the fewest failed repairs first. It forgets those that are no longer
     /// used, or can be read again. For new ones, it reads the keys of all rows.
     ///
     /// # Errors
@@ -180,10 +181,12 @@ impl DiskEngine {
         let view = self.snapshot();
         let Some(stored) = value.stored(&view)? else { return Ok(Repair::Done) };
         let (files, own_applied) = (view.values().of(value.owner), applied(&view)?.position.index);
+        // Accept the copy only if it is the same version of the value.
         let content = match (value.owner, copy.row) {
             (_, None) => None,
             (Owner::Versions, Some(row)) => same_version(&value.row_key, stored, row)?,
-            // Such a pointer has no revision, and a new expiry does not show in the other row's.
+            // This row has only an address, and so no revision to compare. The copy is right if both servers have
+            // applied the same entries, or if it has the record's checksum.
             (Owner::Maps, Some(row)) if layout::bare_pointer_of(&value.row_key, &stored).is_some() => {
                 (copy.applied == own_applied || files.has_checksum_of(value.address, &row)).then_some(row)
             }

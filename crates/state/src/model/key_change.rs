@@ -1,10 +1,9 @@
-//! What a log entry did to a key.
+//! What a log entry did to a key, as the state machine passes it on.
 
 use bytes::Bytes;
 
 use super::map_name::MapName;
 
-/// What an entry did to a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ChangeKind {
     Set,
@@ -15,7 +14,6 @@ pub(crate) enum ChangeKind {
     MapDropped,
 }
 
-/// What an entry did to a key, as the state machine passes it on.
 #[derive(Clone, Copy)]
 pub(crate) struct KeyChange<'a> {
     pub(crate) kind: ChangeKind,

@@ -1,4 +1,8 @@
 //! Asks the cluster whether it takes the largest keys and values of a file, before anything is written.
+//!
+//! Servers reveal their limits only in refusals. So a *probe* sends a transaction with a key and a value of the sizes
+//! in question. It also deletes the empty key, which is invalid, so it is never applied. Servers check sizes first, so
+//! the error shows whether they fit.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -53,7 +57,7 @@ impl Largest {
             // Large writes are limited only where ordinary ones have less than the default.
             value_bytes = ordinary_bytes_max;
         }
-        // Usually one request is enough.
+        // Probe the largest key and value together. If they fit, `?` returns `None`. Otherwise, find the line to report.
         too_large(client, Sizes { value_bytes, ..self.key }, is_large_write(value_bytes)).await?;
         for sizes in [self.key, self.value, self.large_value] {
             if let Some(reason) = too_large(client, sizes, is_large_write(sizes.value_bytes)).await {
@@ -67,7 +71,7 @@ impl Largest {
     }
 }
 
-/// Servers tell their limits only in refusals. They check sizes first, and the empty key makes them refuse in any case.
+/// Sends a probe. Returns why the sizes are too large; `None` if they fit, or if the probe fails for another reason.
 async fn too_large(client: &Client, sizes: Sizes, is_large_write: bool) -> Option<String> {
     let Sizes { key_bytes, value_bytes, .. } = Some(sizes).filter(|sizes| sizes.key_bytes > 0)?;
     if value_bytes > VALUE_BYTES_CEILING {

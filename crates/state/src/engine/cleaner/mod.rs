@@ -4,7 +4,8 @@
 //! values in use. So there are no counters that a crash could make wrong, and a put need not read the row that it
 //! replaces. A value that is unused once stays so, because rows only get addresses from the rows that they replace.
 //!
-//! Each server cleans when it likes. Reads, snapshots and digests do not depend on that.
+//! [`Pass::mark`] chooses *groups* of value files, and [`Pass::sweep`] replaces each group by one file with the values
+//! in use. Each server cleans on its own schedule, which does not affect reads, snapshots or digests.
 
 mod plan;
 pub(super) mod references;
@@ -112,7 +113,8 @@ impl Pass {
         effort: Effort,
         is_cancelled: &impl Fn() -> bool,
     ) -> Result<Option<Self>, EngineError> {
-        // Before the view, which then has the rows of all values up to there.
+        // Only files that end by these addresses are cleaned. Read them first, so that the view has the rows of all
+        // their values.
         let settled_ends = Owner::ALL.map(|owner| engine.store().of(owner).settled_end());
         let view = engine.view();
         let kept = references::kept(&view)?;
@@ -137,6 +139,7 @@ impl Pass {
         for (owner, mut files) in Owner::ALL.into_iter().zip(tallies) {
             files.retain(|file| file.addresses.end <= settled_ends[owner as usize]);
             pass.usage.garbage_bytes += files.iter().map(Tally::garbage_bytes).sum::<u64>();
+            // The last file may still grow. If it has much garbage, complete it, so that it can be replaced.
             let last = files.last().filter(|last| limits.is_sparse(last) && limits.is_worthwhile(last.bytes));
             let complete_end =
                 engine.store().of(owner).complete_up_to(last.map_or(0, |last| last.addresses.end));
@@ -151,6 +154,7 @@ impl Pass {
             }));
         }
         let freed_bytes: u64 = pass.groups.iter().map(|group| group.tally.garbage_bytes()).sum();
+        // A group with little garbage joins small files, which is worthwhile even if it frees nothing.
         let only_joins = pass.groups.iter().any(|group| group.tally.garbage_bytes() <= group.tally.bytes / 8);
         pass.is_worthwhile = limits.is_worthwhile(freed_bytes + dropped_bytes) || only_joins;
         pass.limit_groups();
@@ -260,7 +264,7 @@ impl Pass {
         for Group { owner, tally, records } in groups.into_iter().take_while(|_| !is_cancelled()) {
             let may_fit = tally.used_bytes <= engine.free_space()?.bytes;
             let values = engine.store().of(owner);
-            // Such files stay until the value is repaired, or no longer used.
+            // Files with a damaged value stay until it is repaired, or no longer used.
             if !records.is_empty() && values.files().damaged.has_any_in(&tally.addresses) {
                 continue;
             }

@@ -1,4 +1,5 @@
-//! Decides which tables are [loaded](super::loaded_table) into memory, and loads them on a thread of its own.
+//! Decides which tables are [loaded](super::loaded_table) into memory, and loads them on a thread of its own. Loaded
+//! tables make gets among 400,000 keys of 1 KiB 1.5 times as fast.
 //!
 //! A table is loaded once its reads have taken about as long as loading it will. So the work is never much more than
 //! twice the necessary one, and a start loads nothing. A table stays loaded until a merge replaces it. Those that do not

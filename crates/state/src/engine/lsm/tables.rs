@@ -1,5 +1,8 @@
 //! Tables on disk: a tree of lsm-tree, without its memtable and without a journal. The [history](HistoryTables) has a
 //! second one. The [parent module](super) lists what this assumes about the library.
+//!
+//! An *ingestion* writes sorted rows as one new *run* of tables. Merges combine runs, and free the space of removed
+//! rows. They need space for their output first, so a nearly full disk is merged in parts.
 
 use std::io;
 use std::ops::Bound::{Excluded, Included};
@@ -118,12 +121,10 @@ impl Tables {
         Ok(Arc::new(tables))
     }
 
-    /// Opens a view of the current tables.
     pub(crate) fn view(self: &Arc<Self>) -> TablesView {
         TablesView { set: self.sets.current(), _tables: Arc::clone(self) }
     }
 
-    /// Starts an ingestion.
     fn ingest(&self) -> Ingestion<'_> {
         Ingestion { tree: &self.tree, path: &self.path, begun: None }
     }
@@ -175,7 +176,6 @@ impl Tables {
         super::table_list::probe(&self.path);
     }
 
-    /// Stores the latest measurement of disk space.
     pub(crate) fn set_space(&self, space: DiskSpace) {
         *locked(&self.space) = Some(space);
     }
@@ -324,7 +324,7 @@ impl Tables {
         }
         rows.finish()?;
         // lsm-tree merges the level that exceeds its limit the most. For the first level, the number of runs counts;
-        // for others, the size.
+        // for others, the size. So add runs of filler until the first level is chosen.
         let above_bytes: u64 = above.iter().map(|table| table.bytes).sum();
         let runs = above_bytes / table_bytes.max(1) + 1;
         for _ in first.len() as u64 + 1..runs {
@@ -363,7 +363,7 @@ impl Store for Arc<Tables> {
     }
 
     fn layer_dropped(&self) {
-        // Until now, the layer has hidden the rows with the addresses.
+        // Views now read the layer's rows from tables, with the addresses of their values, so the cleaner can see them.
         self.values.of(Owner::Maps).settle();
     }
 
@@ -377,6 +377,7 @@ impl Store for Arc<Tables> {
         stats.next_merge(&room).or(forced).map_or(Ok(false), |merge| self.merge(merge))
     }
 
+    /// Frees the space of removed rows: in one merge if its output fits, or else in parts if the disk is nearly full.
     fn free_space(&self) -> Result<Freed, EngineError> {
         self.remove_replaced()?;
         let (stats, room) = (self.stats(), self.room()?);
@@ -421,7 +422,6 @@ impl TablesView {
         self.set.is_empty()
     }
 
-    /// Returns the value of `key`.
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         if self.is_empty() || key.len() > KEY_BYTES_MAX {
             return Ok(None);
@@ -436,7 +436,7 @@ impl TablesView {
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static {
-        // No key lies between a longer bound and its beginning.
+        // lsm-tree panics on longer bounds. No stored key lies between such a bound and its truncated form.
         let start =
             if start.len() > KEY_BYTES_MAX { Excluded(&start[..KEY_BYTES_MAX]) } else { Included(start) };
         let end = if end.len() > KEY_BYTES_MAX { Included(&end[..KEY_BYTES_MAX]) } else { Excluded(end) };

@@ -2,7 +2,6 @@
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-/// The size of a length.
 pub const LENGTH_BYTES: usize = size_of::<u32>();
 
 #[inline]
@@ -48,9 +47,9 @@ pub fn take_bytes(rest: &mut Bytes) -> Option<Bytes> {
     (len <= rest.len()).then(|| rest.split_to(len))
 }
 
-/// Takes a number, and then so many things with `take`.
+/// Takes a count, and then that many items with `take`.
 pub fn take_each<T>(rest: &mut Bytes, mut take: impl FnMut(&mut Bytes) -> Option<T>) -> Option<Vec<T>> {
-    /// The number may be wrong.
+    /// Limits the allocation, because malformed input can have any count.
     const RESERVED_MAX: usize = 128;
     let count = take_len(rest)?;
     let mut all = Vec::with_capacity(count.min(RESERVED_MAX));
@@ -72,7 +71,7 @@ pub fn encode_all(all: &[Bytes]) -> Bytes {
     out.into()
 }
 
-/// Takes the first bytes of a receive buffer. If they are many, the buffer does not keep their memory.
+/// Takes the first bytes of a receive buffer. After a large part, it copies the rest, to release the allocation.
 pub fn split_front(buffer: &mut BytesMut, len: usize) -> Bytes {
     const MANY: usize = 256 << 10;
     let front = buffer.split_to(len).freeze();

@@ -46,7 +46,7 @@ pub fn encode_hash(len: usize, due_ms: Option<u64>, expiring_fields: usize) -> V
     out
 }
 
-/// Of a sorted set: a range of positions with `len` removed members that still have rows, and no others.
+/// Of a sorted set: a range of positions (score, then member) whose `len` members are all removed, but still have rows.
 #[derive(Clone, Debug)]
 pub struct Hidden {
     pub start: Bytes,
@@ -80,7 +80,7 @@ fn put_garbage(out: &mut Vec<u8>, (start, end): &Garbage) {
     [start, end].into_iter().for_each(|name| put_bytes(out, name));
 }
 
-/// Consecutive positions of a list. The first and the last one are items; others can be holes.
+/// Consecutive positions of a list. The first and the last one are items; others can be *holes*, left by removed items.
 #[derive(Clone, Debug)]
 pub struct Run {
     pub positions: Range<u64>,
@@ -165,15 +165,15 @@ pub struct Head {
 
 /// A consumer that was deleted with many pending entries, whose rows are removed in steps.
 ///
-/// A new consumer can take its name meanwhile. The entries of that one have a *mark* as the value of their rows by
-/// consumer. All other entries with this name are no longer pending.
+/// A new consumer can take its name meanwhile. Each pending entry has a row in an index by consumer, and the new
+/// consumer's rows have `mark` as their value. Entries with this name but without the mark are not pending.
 #[derive(Clone, Debug)]
 pub struct DeletedConsumer {
     /// The number of its group.
     pub group: u64,
     pub name: Bytes,
     pub mark: Bytes,
-    /// The row by consumer at which the removal continues.
+    /// The row of that index at which the removal continues.
     pub next: Bytes,
 }
 

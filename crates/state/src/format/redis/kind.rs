@@ -27,7 +27,7 @@ pub enum Type {
 /// The size of the header with which every value but a string begins.
 pub const HEADER_BYTES: usize = 16;
 
-/// The due time of a key with rows that wait for their removal.
+/// A key's *due time* says when its fields expire or its rows are to be removed. This one has always passed.
 pub const DUE_NOW: u64 = 1;
 
 /// Where the elements are.
@@ -49,7 +49,7 @@ pub enum Forms {
     /// One value, whatever its size.
     Inline,
     Rows,
-    /// Those of [`Layout::Unlimited`]. Hashes with a long value get rows early.
+    /// Also [`Layout::Unlimited`]. Hashes with a long value get rows early.
     All,
 }
 

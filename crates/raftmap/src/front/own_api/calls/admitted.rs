@@ -1,4 +1,4 @@
-//! What the gate passes on to the calls.
+//! What a call learns from the *gate*, which checks the rights and limits of each HTTP request.
 
 use std::sync::Arc;
 use std::time::Instant;
@@ -9,7 +9,7 @@ use crate::front::port::callers::access::Caller;
 use crate::front::port::memory::budget::Reservation;
 use crate::users::Rights;
 
-/// What the gate knows about a request that it has admitted. It is an extension of the request.
+/// The gate stores this in the extensions of each request that it admits.
 #[derive(Clone)]
 pub(crate) struct Admitted {
     pub(crate) caller: Caller,

@@ -30,7 +30,7 @@ pub(crate) trait Handler: Send + Sync {
     /// The response to a request with these headers on a connection that exceeds a limit.
     fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<AnyBody>;
 
-    /// What HTTP is read from and written to, after TLS.
+    /// Lets the protocol wrap a connection, between TLS and HTTP.
     fn adapt(&self, connection: Box<dyn Duplex>) -> Box<dyn Duplex> {
         connection
     }

@@ -2,7 +2,7 @@
 //!
 //! | module | task |
 //! |---|---|
-//! | `http_server` | serves the admitted connections of a port, and tells the others the limit |
+//! | `http_server` | serves the admitted connections of a port, and rejects requests on those beyond its limit |
 //! | `handler` | what a protocol implements for that server |
 //! | `connection` | serves one connection, and closes it when it is idle or the server stops |
 //! | `cork`, `floods` | combine the writes of a connection, and guard against floods of frames |
