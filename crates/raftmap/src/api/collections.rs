@@ -32,7 +32,6 @@ pub fn decode(DecodeRequest { value, elements }: &DecodeRequest) -> Option<Decod
         length = header::len(value)?;
         if length > 0 && elements.is_empty() {
             ranges = ranges_of_items(kind, layout, value)?;
-            ranges.truncate(LINES_MAX);
         }
         // An item has two rows at most.
         let elements = &elements[..elements.len().min(2 * LINES_MAX)];
@@ -61,13 +60,13 @@ fn ranges_of_items(kind: Type, layout: Layout, value: &Bytes) -> Option<Vec<KeyR
             // Stop at the first run of positions in which removed items may still have rows.
             let swept = runs.take_while(|run| run.start.max(unswept.start) >= run.end.min(unswept.end));
             let name = |position: u64| row(ITEMS, &position.to_be_bytes());
-            swept.map(|run| KeyRange { start: name(run.start), end: name(run.end) }).collect()
+            swept.take(LINES_MAX).map(|run| KeyRange { start: name(run.start), end: name(run.end) }).collect()
         }
         SORTED_SET => {
             let hidden = if layout.is_extended() { header::hidden_ranges(value)? } else { Vec::new() };
             let starts = [row(ORDER, &[])].into_iter().chain(hidden.iter().map(|it| row(ORDER, &it.end)));
             let ends = hidden.iter().map(|it| row(ORDER, &it.start)).chain([row(ORDER + 1, &[])]);
-            starts.zip(ends).map(|(start, end)| KeyRange { start, end }).collect()
+            starts.zip(ends).take(LINES_MAX).map(|(start, end)| KeyRange { start, end }).collect()
         }
         _ => items_from(&[]),
     })
@@ -108,8 +107,9 @@ fn item(kind: Type, index: usize, name: ItemPart, value: ItemPart) -> Vec<ItemPa
     match kind {
         Type::List => vec![whole(format!("{index}  ")), name],
         SORTED_SET => {
-            let score = format!("{:?}", decode_score(&value.beginning));
-            vec![whole(format!("{}  ", score.trim_end_matches(".0"))), name]
+            let score = decode_score(&value.beginning);
+            let is_short = score == 0.0 || (1e-6..1e21).contains(&score.abs());
+            vec![whole(if is_short { format!("{score}  ") } else { format!("{score:e}  ") }), name]
         }
         Type::Collection(Kind::Hash) => vec![name, whole(": "), value],
         _ => vec![name],
@@ -149,4 +149,50 @@ fn take_number(rest: &mut ItemPart) -> Option<usize> {
 
 fn take_string(rest: &mut ItemPart) -> Option<ItemPart> {
     take_number(rest).and_then(|len| take(rest, len))
+}
+
+#[cfg(test)]
+mod tests {
+    use raftmap_state::redis::score::encode_score;
+
+    use super::*;
+
+    #[test]
+    fn a_timestamp_as_a_score_has_no_exponent() {
+        for (score, shown) in [(1.7e18, "1700000000000000000  "), (0.00005, "0.00005  "), (1e300, "1e300  ")]
+        {
+            assert_eq!(
+                item(SORTED_SET, 0, whole("job"), whole(encode_score(score).to_vec()))[0].beginning,
+                shown
+            );
+        }
+    }
+
+    /// Any client can send any bytes, and a panic would end the server.
+    #[test]
+    fn malformed_values_give_few_lines_or_none() {
+        let (mut rng, mut decoded) = (fastrand::Rng::with_seed(1), 0);
+        // Mostly zeros, so that lengths are often small.
+        let noise = |rng: &mut fastrand::Rng| -> Vec<u8> {
+            (0..rng.usize(..160)).map(|_| [1, 5, 255].get(rng.usize(..16)).copied().unwrap_or(0)).collect()
+        };
+        for _ in 0..10_000 {
+            let kind = ["hash", "set ", "zset", "list", "strm"][rng.usize(..5)];
+            let value =
+                [format!("\0raftmap {kind} {}\0", rng.u8(1..5)).into_bytes(), noise(&mut rng)].concat();
+            let elements = (0..rng.usize(..3)).map(|_| ElementPreview {
+                name: noise(&mut rng).into(),
+                name_bytes: rng.u64(..200),
+                value: noise(&mut rng).into(),
+                value_bytes: rng.u64(..200),
+            });
+            if let Some(response) =
+                decode(&DecodeRequest { value: value.into(), elements: elements.collect() })
+            {
+                assert!(response.lines.len() <= LINES_MAX && response.ranges.len() <= LINES_MAX);
+                decoded += 1;
+            }
+        }
+        assert!(decoded > 1000, "only {decoded} values were decoded");
+    }
 }

@@ -163,6 +163,7 @@ enum Call {
     Commit(Bytes, usize),
     Maps,
     OpenSession,
+    Decode,
     Members,
     Status,
     Overview,
@@ -179,6 +180,7 @@ fn calls() -> Vec<(String, Call, Needs)> {
     let without_keys = [
         ("OpenSession", Call::OpenSession, Needs::AnyWrite),
         ("Maps", Call::Maps, Needs::Authentication),
+        ("Decode", Call::Decode, Needs::Authentication),
         ("Members", Call::Members, Needs::Authentication),
         ("Status", Call::Status, Needs::Authentication),
         ("Overview", Call::Overview, Needs::Authentication),
@@ -336,6 +338,11 @@ async fn ask(clients: &Clients, call: Call) -> Result<Vec<Bytes>, Failed> {
             entries.extend(entries_of(messages.message().await?.expect("a message").to_owned_message()));
         }
         Call::OpenSession => map.open_session(v1::OpenSessionRequest::default()).await.map(drop)?,
+        Call::Decode => {
+            let collections =
+                v1::CollectionsClient::new(clients.transport.0.clone(), clients.transport.1.clone());
+            collections.decode(v1::DecodeRequest::default()).await?;
+        }
         Call::Members => cluster.members(v1::MembersRequest::default()).await.map(drop)?,
         Call::Status => cluster.status(v1::StatusRequest::default()).await.map(drop)?,
         Call::Overview => console.overview(v1::OverviewRequest::default()).await.map(drop)?,

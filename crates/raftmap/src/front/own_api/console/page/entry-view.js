@@ -7,7 +7,7 @@ import { failurePanel } from './explain.js';
 import { Failure } from './failure.js';
 import { dayAndClock, grouped, size, span } from './format.js';
 import { indented, indentedText, isJson } from './json.js';
-import { get, isWritable, itemsOf, preview } from './map.js';
+import { described, get, isWritable, itemsOf, preview } from './map.js';
 
 const FORMS = { items: 'Items', text: 'Text', json: 'JSON', hex: 'Hex', base64: 'Base64' };
 /** How much of a value is shown at first. */
@@ -140,7 +140,8 @@ function isWhole({ value, valueBytes }) {
 /** Reads and shows all of a value of which only the beginning is known. */
 async function drawWhole(entry) {
   try {
-    const whole = await get(entry.map, entry.key, { isStale: isStale(), signal: loading.signal, timeoutMs: WHOLE_TIMEOUT_MS });
+    const read = await get(entry.map, entry.key, { isStale: isStale(), signal: loading.signal, timeoutMs: WHOLE_TIMEOUT_MS });
+    const whole = await described(read, loading.signal);
     if (!whole || shown?.revision !== whole.revision) return;
     shown = { ...shown, ...whole };
     draw(shown);
