@@ -41,7 +41,7 @@ export async function until(what, look) {
 }
 
 // Below the ports that the system gives to connections, apart from those of other tests, and none twice.
-let lastPort = 20_000 + Math.floor(Math.random() * 7000);
+let lastPort = Number(process.env["LOWEST_PORT"] ?? 24_000) + Math.floor(Math.random() * 3000);
 
 /** Ports that nobody listens on. @param {number} count */
 export async function freePorts(count) {
