@@ -87,7 +87,7 @@ impl Dev {
     pub(crate) fn run(self) -> Result<(), Failure> {
         self.redis_limits.check(true)?;
         logs::init(LogFormat::Text, "warn").map_err(|error| Failure::Usage(error.to_string()))?;
-        std::panic::set_hook(Box::new(crate::exit::exit_on_panic));
+        std::panic::set_hook(Box::new(exit::exit_on_panic));
         block_on_all_cores(self.serve())
     }
 

@@ -5,13 +5,13 @@
 
 use std::sync::Arc;
 
-use buffa::{DecodeOptions, Message};
+use buffa::{DecodeError, DecodeOptions, Message};
 use bytes::Bytes;
 use connectrpc::client::{
     BoxFuture, CallOptions, ClientBody, ClientConfig, ClientTransport, call_bidi_stream, call_server_stream,
     call_unary,
 };
-use connectrpc::{ConnectError, Protocol, Spec, StreamType};
+use connectrpc::{ConnectError, ErrorCode, Protocol, Spec, StreamType};
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use hyper::body::Incoming;
@@ -125,7 +125,11 @@ impl Grpc {
     /// If it is malformed, or has too many elements.
     pub fn decode<M: Message>(mut response: Bytes) -> Result<M, ConnectError> {
         let decoded = DecodeOptions::new().with_element_memory_limit(ELEMENT_BYTES_MAX).decode(&mut response);
-        decoded.map_err(|error| ConnectError::internal(format!("failed to decode response: {error}")))
+        decoded.map_err(|error| {
+            let is_too_large = matches!(error, DecodeError::ElementMemoryLimitExceeded);
+            let code = if is_too_large { ErrorCode::ResourceExhausted } else { ErrorCode::Internal };
+            ConnectError::new(code, format!("failed to decode response: {error}"))
+        })
     }
 }
 

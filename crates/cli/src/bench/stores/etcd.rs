@@ -13,7 +13,7 @@ use raftmap_etcd_proto::v3lockpb::{LockRequest, UnlockRequest};
 use tokio::net::TcpStream;
 
 use super::error::StoreError;
-use crate::client::etcd::connection::{Connection, WatchResponses};
+use crate::client::etcd::connection::{CONNECT_TIMEOUT, Connection, WatchResponses};
 
 /// The lifetime of an owner's lease, in seconds. Longer than any measurement, so that it needs no renewal.
 const LEASE_SECONDS: i64 = 3600;
@@ -32,7 +32,8 @@ impl Etcd {
             let uri: Uri =
                 format!("http://{endpoint}").parse().map_err(|_| StoreError::Address(endpoint.clone()))?;
             let failed = |source| StoreError::Connection { server: endpoint.clone(), source };
-            let tcp = TcpStream::connect(endpoint).await.map_err(failed)?;
+            let tcp = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(endpoint)).await;
+            let tcp = tcp.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(failed)?;
             tcp.set_nodelay(true).map_err(failed)?;
             let grpc = Grpc::over(Box::new(tcp), ClientConfig::new(uri)).await;
             let etcd = Connection(grpc.map_err(std::io::Error::other).map_err(failed)?);

@@ -22,7 +22,7 @@ use tokio_rustls::TlsConnector;
 use super::access::{Access, User};
 
 /// For the DNS lookup, TCP and TLS together.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// A larger response fails with [`ErrorCode::ResourceExhausted`]. The list of a million leases fits, and so does a
 /// value of 32 MiB.
