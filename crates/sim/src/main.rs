@@ -89,7 +89,7 @@ struct Summary {
     failure: Option<String>,
 }
 
-const RUN: &str = "cargo run --profile simulator -p raftmap-sim --";
+const RUN: &str = "cargo run --profile unwinding -p raftmap-sim --";
 
 /// Allocations take a fifth of the time of a run.
 #[global_allocator]

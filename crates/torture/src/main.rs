@@ -14,7 +14,7 @@ use raftmap_torture::{
 
 const EXAMPLES: &str = "\
 Examples:
-  Twenty rounds of all faults that this machine supports (build the server first: cargo build --release):
+  Twenty rounds of all faults that this machine supports (build the server first: cargo build --profile unwinding):
     raftmap-torture --rounds 20
   Ten minutes of kills and power cuts, as root:
     raftmap-torture --minutes 10 --faults kill,power
@@ -216,7 +216,7 @@ fn run(arguments: &RunArguments) -> Result<bool> {
     let server_program = arguments.server.clone().unwrap_or_else(|| client_program.with_file_name("raftmap"));
     if !server_program.is_file() {
         return Err(format!(
-            "no server at {}: build it with cargo build --release",
+            "no server at {}: build it with cargo build --profile unwinding",
             server_program.display()
         )
         .into());
