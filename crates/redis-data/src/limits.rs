@@ -1,4 +1,13 @@
-//! How large values and writes may be. A *unit* is one command, script or transaction.
+//! How large values and writes may be. A *unit* is one command, script or transaction. Its *draft* holds its
+//! changes until they are committed.
+//!
+//! | limit on | method of [`Limits`] | follows |
+//! |---|---|---|
+//! | one value | `check_argument`, `check_value` | `--redis-value-bytes-max` |
+//! | the bytes that a unit writes | `check_write` | `--redis-write-bytes-max` |
+//! | the keys of a unit | `check_keys` | `--redis-write-keys-max` |
+//! | the memory of a draft, or of a reply | `check_held`, `reply` | a multiple of `--redis-write-bytes-max` |
+//! | the arguments of a request | `request_bytes_max` | both settings for writes, and the server's memory |
 
 use crate::memory::{meter, work_bytes_of};
 use crate::refusal::{Refusal, UNEXPECTED};
@@ -99,7 +108,8 @@ impl Limits {
         bytes.into_iter().chain(keys)
     }
 
-    /// Checks the size of a value that a client has sent.
+    /// Checks the size of a value that a client has sent. `check_value` allows `ROOM_BYTES` twice. An argument gets it
+    /// only once, so that a script can still add to the value.
     #[inline]
     pub fn check_argument(&self, bytes: usize) -> Result<(), Refusal> {
         self.check_value(bytes + ROOM_BYTES)
@@ -160,7 +170,8 @@ impl Limits {
         self.write_bytes_max.max(Self::for_memory(self.memory_bytes).write_bytes_max)
     }
 
-    /// Whether a command has met a limit that Redis does not have.
+    /// Whether a command has met a limit that Redis does not have. Its script or transaction then fails as a whole.
+    /// `UNEXPECTED` lists such errors that no setting causes: a reserved prefix, and features that await an upgrade.
     pub(crate) fn have_caused(&self, refusal: &Refusal) -> bool {
         [self.value_too_large(), self.write_too_large(), self.reply().refusal()].contains(refusal)
             || UNEXPECTED.contains(refusal)
@@ -178,11 +189,13 @@ impl Limits {
     /// The memory for the arguments of a request, or of all commands of a transaction. Besides the changes, they have
     /// keys, options and what is to be removed.
     pub fn request_bytes_max(&self) -> usize {
+        // Twice what `check_write` allows, plus the overhead of four arguments for each key.
         let bytes = 2 * (self.write_bytes_max + 2 * ROOM_BYTES) + 4 * WORD_BYTES * self.write_keys_max;
         bytes.min(self.request_bytes_ceiling())
     }
 
-    /// Requests are in memory beside the [working memory](crate::memory) and the caches.
+    /// Requests are in memory beside the [working memory](crate::memory) and the caches, so one request gets at most
+    /// a sixth of the server's memory.
     fn request_bytes_ceiling(&self) -> usize {
         self.memory_bytes / 6
     }

@@ -171,8 +171,10 @@ impl<'a> Run<'a> {
     ) -> Result<Progress, MapError> {
         loop {
             let drafted = if let Some(drafted) = first.take() {
+                // The caller has done steps 1 and 2 of the first attempt.
                 (*drafted)?
             } else if let Some(shortcut) = self.shortcut() {
+                // The map can run these commands itself, so they need none of the steps.
                 let Some(progress) = self.write_without_draft(shortcut).await? else { continue };
                 return Ok(progress);
             } else {
@@ -217,6 +219,7 @@ impl<'a> Run<'a> {
             }
 
             // 4. Commit. Without changes, only confirm that what was read is current.
+            // `Ok(None)` is a conflict. `LogIndex(0)` is a success that wrote nothing, and so has no revision.
             let committed = match txn {
                 Some(txn) => self.runner.timed(map.commit(txn)).await,
                 None if needs_check && !map.are_unchanged(executed.to_verify).await? => Ok(None),
@@ -247,6 +250,7 @@ impl<'a> Run<'a> {
             if let Achieved::Replies(replies) = achieved {
                 return Ok(replied(replies));
             }
+            // The draft held only upkeep that had to be committed first. The units run in the next attempt.
         }
     }
 

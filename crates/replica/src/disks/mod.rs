@@ -1,5 +1,7 @@
 //! Disks that are full or slow. Servers describe theirs to each other in `vitals`.
 //!
+//! A *stage* is a part of a server's work that needs the disk: reading, writing the log, or applying entries.
+//!
 //! | file | decides |
 //! |---|---|
 //! | `room` | what a server with little space may still store |
