@@ -65,9 +65,9 @@ pub struct Limits {
 }
 
 impl Default for Limits {
-    /// Those of a server with 2 GiB.
+    /// Those of a server with ample memory.
     fn default() -> Self {
-        Self::for_memory(2 << 30)
+        Self::for_memory(16 << 30)
     }
 }
 
