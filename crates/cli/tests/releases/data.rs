@@ -9,10 +9,11 @@ use std::process::Stdio;
 use raftmap::local_cluster::free_loopback_addresses;
 use serde_json::Value;
 use tempfile::TempDir;
+use tokio::net::TcpSocket;
 
 use crate::contents::History;
 use crate::process::Process;
-use crate::support::take_turn;
+use crate::support::{reserve, take_turn};
 use crate::{RELEASES, Release, contents, raftmap, run};
 
 /// The release's data: the data directories of servers 1, 3 and 4, their certificates, a backup, and an export.
@@ -23,17 +24,20 @@ pub(crate) struct Sample {
     /// The Redis port and the etcd port of the last server.
     ports: Vec<SocketAddr>,
     /// Dropped after the servers.
+    _reserved: Vec<TcpSocket>,
     _turn: File,
 }
 
 impl Sample {
     fn unpack(release: Release) -> Self {
-        Self { release, servers: Vec::new(), folder: release.unpack(), ports: Vec::new(), _turn: take_turn() }
+        let (folder, _turn) = (release.unpack(), take_turn());
+        Self { release, servers: Vec::new(), folder, ports: Vec::new(), _reserved: Vec::new(), _turn }
     }
 
     /// Starts the three servers, and checks their exported maps.
     pub(crate) fn start(release: Release) -> Self {
         let mut sample = Self::unpack(release);
+        sample._reserved = reserve(&[41700, 41701, 43700, 43701, 44700, 44701]);
         for id in [1, 3, 4] {
             sample.serve(&["--data", &format!("data-{id}"), "--certs", "certs"]);
         }

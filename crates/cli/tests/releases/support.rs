@@ -3,11 +3,12 @@
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use aws_lc_rs::digest::{SHA256, digest};
 use data_encoding::{BASE64, HEXLOWER};
 use serde_json::Value;
+use tokio::net::TcpSocket;
 
 use crate::process::{TEST_TIMEOUT, until};
 
@@ -18,6 +19,23 @@ pub(crate) fn take_turn() -> File {
     let file = File::create(concat!(env!("CARGO_TARGET_TMPDIR"), "/releases.lock")).unwrap();
     file.lock().unwrap();
     file
+}
+
+/// Keeps the system from giving these ports to outgoing connections. A server can still listen on them. A connection
+/// that has one already keeps it for a minute after its end.
+pub(crate) fn reserve(ports: &[u16]) -> Vec<TcpSocket> {
+    let (deadline, mut missing, mut reserved) =
+        (Instant::now() + 5 * TEST_TIMEOUT, ports.to_vec(), Vec::new());
+    while !missing.is_empty() {
+        assert!(Instant::now() < deadline, "the ports {missing:?} stay in use");
+        missing.retain(|&port| {
+            let socket = TcpSocket::new_v4().unwrap();
+            socket.set_reuseaddr(true).unwrap();
+            socket.bind(([127, 0, 0, 1], port).into()).map(|()| reserved.push(socket)).is_err()
+        });
+        std::thread::sleep(POLL);
+    }
+    reserved
 }
 
 pub(crate) fn sha256(text: &str) -> String {
