@@ -46,7 +46,7 @@ pub fn ask_for_cluster<'a>(
     own: &'a str,
 ) -> BoxFuture<'a, Result<Vec<u8>, String>> {
     let limits = PeerLimits::default();
-    let patience = limits.handshake_timeout;
+    let wait_max = limits.handshake_timeout;
     let ask = async move {
         let socket = reach::connect(address, 0).await?;
         let Protocol::Http2(io) = security.connect(socket, host_of(address), Rpc::Snapshot).await?.protocol
@@ -73,6 +73,6 @@ pub fn ask_for_cluster<'a>(
         }
     };
     Box::pin(
-        async move { timeout(patience, ask).await.unwrap_or_else(|_| Err("it does not respond".to_owned())) },
+        async move { timeout(wait_max, ask).await.unwrap_or_else(|_| Err("it does not respond".to_owned())) },
     )
 }
