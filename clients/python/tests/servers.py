@@ -7,13 +7,13 @@ import json
 import os
 import random
 import shutil
-import signal
 import socket
 import subprocess
 import time
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
+from signal import Signals
 
 BINARY = os.environ.get("RAFTMAP_BIN") or str(Path(__file__).parents[3] / "target/release/raftmap")
 
@@ -148,11 +148,11 @@ class Servers:
             leaders.append(next((member["id"] for member in json.loads(listed)["members"] if member["leader"]), 0))
         return leaders
 
-    def signal(self, id: int, number: signal.Signals) -> None:
+    def signal(self, id: int, number: Signals) -> None:
         self._processes[id].send_signal(number)
 
-    def kill(self, id: int) -> None:
-        self.signal(id, signal.SIGKILL)
+    def kill(self, id: int, number: Signals = Signals.SIGKILL) -> None:
+        self.signal(id, number)
         self._processes[id].wait(PATIENCE)
 
     def stop(self) -> None:

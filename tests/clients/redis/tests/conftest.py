@@ -3,19 +3,27 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+from balancer import Balancer
 from ports import RedisServers, connect
 from redis import Redis
 from servers import Servers
 
 
 @pytest.fixture
-def servers(tmp_path: Path) -> Iterator[Servers]:
+def servers(tmp_path: Path) -> Iterator[RedisServers]:
     servers = RedisServers(tmp_path / "servers")
     yield servers
     servers.stop()
+
+
+@pytest.fixture
+def balancer(servers: RedisServers) -> Iterator[Balancer]:
+    with closing(Balancer(servers.ports)) as balancer:
+        yield balancer
 
 
 @pytest.fixture(scope="module")

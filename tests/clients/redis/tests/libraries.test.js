@@ -1,10 +1,13 @@
 // What applications do with Redis, by the JavaScript libraries that they do it with, while the leader is killed.
 
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { createInterface } from "node:readline";
 import { test } from "node:test";
+import { fileURLToPath } from "node:url";
 import { Queue, QueueEvents, Worker } from "bullmq";
 import { RedisStore } from "connect-redis";
 import express from "express";
@@ -36,6 +39,40 @@ async function find(cluster) {
     return { host, port: Number(redis.split(":")[1]) };
   });
   return { leader, addresses };
+}
+
+/**
+ * The port of a balancer that leads each connection to a random one of these servers.
+ * @param {TestContext} context
+ * @param {{ port: number }[]} addresses
+ */
+async function balance(context, addresses) {
+  const [python, program] = ["../.venv/bin/python", "balancer.py"].map((path) => fileURLToPath(new URL(path, import.meta.url)));
+  const balancer = spawn(python, [program, ...addresses.map(({ port }) => `${port}`)], { stdio: ["pipe", "pipe", "inherit"] });
+  context.after(() => balancer.kill());
+  for await (const port of createInterface({ input: balancer.stdout })) return Number(port);
+  throw new Error("the balancer has exited");
+}
+
+/**
+ * Declares a test twice: without a balancer, and with one.
+ * @param {string} name
+ * @param {(context: TestContext, isBalanced: boolean) => Promise<void>} run
+ */
+function testBothWays(name, run) {
+  test(name, (context) => run(context, false));
+  test(`${name}, behind a balancer`, (context) => run(context, true));
+}
+
+/**
+ * Two ports whose connections outlive the leader.
+ * @param {TestContext} context
+ * @param {{ port: number }[]} addresses
+ * @param {boolean} isBalanced
+ */
+async function followers(context, [, ...others], isBalanced) {
+  const balancer = isBalanced ? await balance(context, others) : undefined;
+  return others.map(({ port }) => balancer ?? port);
 }
 
 /** Several at a time, so that some are in the middle of a request when a server dies. @param {() => Promise<void>} work */
@@ -79,10 +116,12 @@ test("node-redis returns to a server that is restarted", (context) =>
     return client;
   }));
 
-test("Express keeps its sessions", async (context) => {
+testBothWays("Express keeps its sessions", async (context, isBalanced) => {
   const cluster = await start(context);
   const { addresses } = await find(cluster);
-  const client = createSentinel({ name: "mymaster", sentinelRootNodes: addresses }).on("error", ignore);
+  const client = isBalanced
+    ? createClient({ url: `redis://${host}:${await balance(context, addresses)}` }).on("error", ignore)
+    : createSentinel({ name: "mymaster", sentinelRootNodes: addresses }).on("error", ignore);
   context.after(() => client.destroy());
   await client.connect();
 
@@ -124,11 +163,12 @@ test("Express keeps its sessions", async (context) => {
   }
 });
 
-test("a lock of Redlock excludes", async (context) => {
+testBothWays("a lock of Redlock excludes", async (context, isBalanced) => {
   const cluster = await start(context);
   const { leader, addresses } = await find(cluster);
   const keys = ["lock"];
-  const clients = addresses.slice(1).map(({ port }) => new Redis(port).on("error", ignore));
+  const ports = await followers(context, addresses, isBalanced);
+  const clients = ports.map((port) => new Redis(port).on("error", ignore));
   context.after(() => clients.forEach((client) => client.disconnect()));
   const owners = clients.map((client) => new Redlock([client], { retryCount: 1000, retryDelay: 10, retryJitter: 10 }));
   // What the lock guards is read and written in two steps: with two owners, a sum would be lost.
@@ -143,10 +183,11 @@ test("a lock of Redlock excludes", async (context) => {
   assert.equal(await clients[0].get("sum"), "100");
 });
 
-test("rate limiters of two servers grant each point once", async (context) => {
+testBothWays("two rate limiters grant each point once", async (context, isBalanced) => {
   const cluster = await start(context);
   const { leader, addresses } = await find(cluster);
-  const clients = addresses.slice(1).map(({ port }) => new Redis(port, { maxRetriesPerRequest: 0 }).on("error", ignore));
+  const ports = await followers(context, addresses, isBalanced);
+  const clients = ports.map((port) => new Redis(port, { maxRetriesPerRequest: 0 }).on("error", ignore));
   context.after(() => clients.forEach((client) => client.disconnect()));
   /** @type {number[]} */
   const granted = [];
@@ -169,10 +210,12 @@ test("rate limiters of two servers grant each point once", async (context) => {
   assert.ok(unknown <= 10, "each caller loses one call at most");
 });
 
-test("BullMQ runs every acknowledged job, and tells of it", async (context) => {
+testBothWays("BullMQ runs every acknowledged job, and tells of it", async (context, isBalanced) => {
   const cluster = await start(context);
   const { leader, addresses } = await find(cluster);
-  const connection = { sentinels: addresses, name: "mymaster", failoverDetector: true };
+  const connection = isBalanced
+    ? { host, port: await balance(context, addresses) }
+    : { sentinels: addresses, name: "mymaster", failoverDetector: true };
   const [ran, completed] = [new Set(), new Set()];
   /** @param {import("bullmq").Job} job */
   const run = async (job) => {

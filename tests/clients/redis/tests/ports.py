@@ -13,11 +13,11 @@ class RedisServers(Servers):
     """Three servers that keep their Redis ports when they restart, so that clients find them again."""
 
     def __init__(self, folder: Path, *options: str) -> None:
-        self._redis_ports, self._more_options = free_ports(3), options
+        self.ports, self._more_options = free_ports(3), options
         super().__init__(folder)
 
     def start(self, id: int, *, wait: bool = True) -> None:
-        self._options = ("--redis-listen", f"127.0.0.1:{self._redis_ports[id - 1]}", *self._more_options)
+        self._options = ("--redis-listen", f"127.0.0.1:{self.ports[id - 1]}", *self._more_options)
         super().start(id, wait=wait)
 
 

@@ -1,6 +1,7 @@
 """While the leader dies again and again, each library counts to exactly what it was told.
 
-Each library has a program in `counters`. Its arguments are `sentinel` or `cluster`, then HOST:PORT of each server.
+Each library has a program in `counters`. Its arguments are `sentinel` or `cluster`, then HOST:PORT of each server,
+or `single` and HOST:PORT of a balancer.
 For each line `KEY` of its input, it starts one INCR, and prints `KEY COUNT` or `KEY failed: REASON` when that ends.
 
 The programs turn off their libraries' retries. A command that is sent again after a broken connection can count
@@ -20,8 +21,9 @@ from dataclasses import dataclass, field
 from pathlib import Path
 
 import pytest
-from ports import address, connect
-from servers import PATIENCE, Servers, until
+from balancer import Balancer
+from ports import RedisServers, connect
+from servers import PATIENCE, until
 
 SOURCES = Path(__file__).parent / "counters"
 PROGRAMS = {
@@ -30,16 +32,18 @@ PROGRAMS = {
     "node-redis": ["node", f"{SOURCES}/javascript/node-redis.js"],
 }
 #: Where `tests/clients/redis/test --all` has put the Go and Java programs.
-COMPILED = os.environ.get("COMPILED_COUNTERS")
-if COMPILED:
-    JAVA = ["java", "-cp", f"{COMPILED}/classes:{COMPILED}/jars/*"]
+COMPILED = os.environ.get("COMPILED")
+RUNS_ALL = bool(os.environ.get("ALL_LIBRARIES"))
+if RUNS_ALL:
+    JAVA = ["java", "-cp", f"{COMPILED}/counters:{COMPILED}/jars/*"]
     PROGRAMS |= {
         "go-redis": [f"{COMPILED}/go-redis"],
+        "valkey-go": [f"{COMPILED}/valkey-go"],
         "jedis": [*JAVA, "JedisCounter"],
         "lettuce": [*JAVA, "LettuceCounter"],
     }
 #: From the second kill on, a majority needs a server that was restarted.
-KILLS = 6 if COMPILED else 2
+KILLS = 6 if RUNS_ALL else 2
 #: Increments in flight, so that a kill interrupts some.
 CALLERS = 4
 
@@ -114,10 +118,12 @@ class Counter:
         self._process.communicate(timeout=PATIENCE)
 
 
-@pytest.mark.parametrize("mode", ["sentinel", "cluster"])
+@pytest.mark.parametrize("mode", ["sentinel", "cluster", "single"])
 @pytest.mark.parametrize("library", PROGRAMS)
-def test_each_acknowledged_increment_counts_once(servers: Servers, library: str, mode: str) -> None:
-    addresses = [f"{host}:{port}" for host, port in (address(servers, id) for id in (1, 2, 3))]
+def test_each_acknowledged_increment_counts_once(
+    servers: RedisServers, balancer: Balancer, library: str, mode: str
+) -> None:
+    addresses = [f"127.0.0.1:{port}" for port in ([balancer.port] if mode == "single" else servers.ports)]
     # Some libraries give up if the first server that they ask names no primary.
     servers.leader()
     with closing(Counter([*PROGRAMS[library], mode, *addresses])) as counter:
@@ -125,6 +131,8 @@ def test_each_acknowledged_increment_counts_once(servers: Servers, library: str,
         for _ in range(KILLS):
             leader = servers.leader()
             servers.kill(leader)
+            # Otherwise, a client at a follower would never have to connect again.
+            balancer.disconnect()
             # The server stays down until the library has continued at another one.
             counter.wait_for_progress()
             servers.start(leader)

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import socket
-import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -15,9 +14,9 @@ import pytest
 from ports import address
 from random_commands import Command, Commands
 from redis import Redis
-from servers import PATIENCE, Servers, free_ports, until
+from redis_server import REDIS, redis_server
+from servers import PATIENCE, Servers
 
-REDIS = os.environ.get("REDIS_SERVER")
 pytestmark = pytest.mark.skipif(not REDIS, reason="REDIS_SERVER is not set")
 
 #: What follows these names depends on a clock, or on Redis' memory layout.
@@ -70,16 +69,10 @@ def comparable(reply: Reply, command: Command) -> Reply:
 @pytest.fixture(scope="module")
 def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[tuple[str, int]]]:
     folder: Path = tmp_path_factory.mktemp("both")
-    [port] = free_ports(1)
-    options = ["--bind", "127.0.0.1", "--port", str(port), "--save", "", "--hz", "500", "--logfile", "log"]
-    with subprocess.Popen([str(REDIS), *options], cwd=folder) as redis:
-        try:
-            until("Redis", lambda: (folder / "log").exists() and "Ready to accept" in (folder / "log").read_text())
-            servers = Servers(folder / "servers", 1, options=("--redis-listen", "127.0.0.1:0"))
-            yield [("127.0.0.1", port), address(servers, 1)]
-            servers.stop()
-        finally:
-            redis.kill()
+    with redis_server(folder) as port:
+        servers = Servers(folder / "servers", 1, options=("--redis-listen", "127.0.0.1:0"))
+        yield [("127.0.0.1", port), address(servers, 1)]
+        servers.stop()
 
 
 @pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "1"))))

@@ -1,8 +1,9 @@
 """Runs unmodified job libraries through a bad day.
 
 The mode `compare` runs the day on Redis and on three raftmap servers, and compares the counts after each phase.
+The mode `balance` does the same, but each connection of the library leads to a random server.
 The mode `kill` kills leaders of servers with --redis-receipts, and waits until every acknowledged job has run.
-In both, each raftmap server must stay below 1 GiB. `wait` is the longest wait of a client that writes another key.
+In all, each raftmap server must stay below 1 GiB. `wait` is the longest wait of a client that writes another key.
 
 RAFTMAP_BIN is the program (target/release/raftmap), REDIS_SERVER that of Redis (redis-server).
 Sidekiq needs Debian's package ruby-sidekiq, and asynq needs Go.
@@ -16,6 +17,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from pathlib import Path
@@ -26,9 +28,15 @@ from servers import BINARY
 from . import Failure
 from .day import SIZES, Day, Phase, Size, interrupted
 from .libraries import ASYNQ, JOBS, LIBRARIES
-from .stores import REDIS, Raftmap, Redis
+from .stores import REDIS, Balanced, Raftmap, Redis
 
-MODES = ["kill", "compare"]
+MODES = ["kill", "compare", "balance"]
+STORES: dict[str, Callable[[Path], Redis | Raftmap]] = {
+    "redis": Redis,
+    "compare": Raftmap,
+    "balance": Balanced,
+    "kill": lambda folder: Raftmap(folder, "--redis-receipts"),
+}
 MEMORY_MIB_MAX = 1024
 
 
@@ -37,11 +45,10 @@ def report(library: str, run: str, text: str) -> None:
 
 
 def run_day(library: str, run: str, size: Size, folder: Path) -> list[Phase]:
-    """`run` is `redis`, `raftmap` or `kill`."""
+    """`run` is `redis`, or a mode."""
     folder /= run
     folder.mkdir()
-    options = ["--redis-receipts"] if run == "kill" else []
-    store = Redis(folder) if run == "redis" else Raftmap(folder, *options)
+    store = STORES[run](folder)
     phases = []
     with closing(store), Day(LIBRARIES[library], store, size, folder, kills=run == "kill") as day:
         for phase in day.run():
@@ -59,7 +66,7 @@ def check(library: str, mode: str, size: Size, folder: Path) -> None:
             raise Failure("no leader was killed while the workers ran the backlog")
     else:
         on_redis = run_day(library, "redis", size, folder)
-        phases = run_day(library, "raftmap", size, folder)
+        phases = run_day(library, mode, size, folder)
         for expected, phase in zip(on_redis, phases, strict=True):
             if phase.counts != expected.counts:
                 raise Failure(f"{phase.name}: raftmap has {phase.counts}, but Redis has {expected.counts}")
@@ -86,11 +93,11 @@ def main() -> int:
     backlogs = ", ".join(f"{size.backlog:,}" for size in SIZES.values())
     parser.add_argument("--library", nargs="+", choices=LIBRARIES, default=list(LIBRARIES), help="default: all")
     parser.add_argument("--size", choices=SIZES, default="small", help=f"backlogs of {backlogs} jobs; default: small")
-    parser.add_argument("--mode", nargs="+", choices=MODES, default=MODES, help="default: both")
+    parser.add_argument("--mode", nargs="+", choices=MODES, default=MODES[:2], help="default: kill compare")
     parser.add_argument("--parallel", type=int, default=1, metavar="COUNT", help="days that run at once; default: 1")
     chosen = parser.parse_args()
 
-    needs = {"compare": REDIS, "sidekiq": "sidekiq", "asynq": "go"}
+    needs = {"compare": REDIS, "balance": REDIS, "sidekiq": "sidekiq", "asynq": "go"}
     for program in [BINARY, *(needs[choice] for choice in chosen.library + chosen.mode if choice in needs)]:
         if not shutil.which(program):
             parser.error(f"{program} is missing: see --help")

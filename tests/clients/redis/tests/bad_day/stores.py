@@ -9,6 +9,7 @@ from contextlib import suppress
 from pathlib import Path
 
 import redis
+from balancer import Balancer
 from ports import RedisServers
 from redis.backoff import NoBackoff
 from redis.retry import Retry
@@ -70,7 +71,6 @@ class Redis:
 class Raftmap(RedisServers):
     def __init__(self, folder: Path, *options: str) -> None:
         super().__init__(folder / "servers", *options)
-        self.ports = self._redis_ports
         self._peak_mib = 0
 
     def kill_leader(self) -> None:
@@ -90,3 +90,17 @@ class Raftmap(RedisServers):
         for log in self.folder.glob("*.log"):
             shutil.copy(log, self.folder.parent / f"server-{log.name}")
         self.stop()
+
+
+class Balanced(Raftmap):
+    """All servers advertise the address of a balancer, so that is the primary which their Sentinels name."""
+
+    def __init__(self, folder: Path) -> None:
+        [port] = free_ports(1)
+        super().__init__(folder, "--redis-advertise", f"127.0.0.1:{port}")
+        self._balancer = Balancer(self.ports, port)
+        assert wait_for_primary(self.ports) == port, "the libraries would bypass the balancer"
+
+    def close(self) -> None:
+        self._balancer.close()
+        super().close()

@@ -17,6 +17,8 @@ NEVER = Retry(NoBackoff(), 0)
 
 def connect(mode: str, addresses: list[str]) -> Redis | RedisCluster:
     nodes = [(host, int(port)) for host, port in (address.split(":") for address in addresses)]
+    if mode == "single":
+        return Redis(*nodes[0], retry=NEVER)
     if mode == "sentinel":
         return Sentinel(nodes, sentinel_kwargs={"retry": NEVER}).master_for("mymaster", retry=NEVER)
     return RedisCluster(startup_nodes=[ClusterNode(*node) for node in nodes], retry=NEVER)

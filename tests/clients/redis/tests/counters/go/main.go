@@ -16,6 +16,9 @@ import (
 const never = -1
 
 func connect(mode string, addresses []string) redis.Cmdable {
+	if mode == "single" {
+		return redis.NewClient(&redis.Options{Addr: addresses[0], MaxRetries: never})
+	}
 	if mode == "sentinel" {
 		return redis.NewFailoverClient(&redis.FailoverOptions{MasterName: "mymaster", SentinelAddrs: addresses, MaxRetries: never})
 	}

@@ -3,6 +3,7 @@ import java.util.Arrays;
 import java.util.Set;
 import java.util.stream.Collectors;
 import redis.clients.jedis.HostAndPort;
+import redis.clients.jedis.RedisClient;
 import redis.clients.jedis.RedisClusterClient;
 import redis.clients.jedis.RedisSentinelClient;
 import redis.clients.jedis.UnifiedJedis;
@@ -13,7 +14,11 @@ final class JedisCounter {
 
   public static void main(String[] args) {
     Set<HostAndPort> nodes = Arrays.stream(args).skip(1).map(HostAndPort::from).collect(Collectors.toSet());
-    UnifiedJedis client = args[0].equals("sentinel") ? sentinel(nodes) : cluster(nodes);
+    UnifiedJedis client = switch (args[0]) {
+      case "single" -> RedisClient.create(HostAndPort.from(args[1]));
+      case "sentinel" -> sentinel(nodes);
+      default -> cluster(nodes);
+    };
     Counter.count(client::incr);
   }
 

@@ -19,14 +19,22 @@ final class LettuceCounter {
 
   public static void main(String[] args) {
     List<RedisURI> nodes = Arrays.stream(args).skip(1).map(address -> RedisURI.create("redis://" + address)).toList();
-    RedisStringCommands<String, String> client = args[0].equals("sentinel") ? sentinel(nodes) : cluster(nodes);
+    RedisStringCommands<String, String> client = switch (args[0]) {
+      case "single" -> single(nodes.get(0));
+      case "sentinel" -> sentinel(nodes);
+      default -> cluster(nodes);
+    };
     Counter.count(client::incr);
   }
 
   private static RedisStringCommands<String, String> sentinel(List<RedisURI> nodes) {
     RedisURI.Builder primary = RedisURI.builder().withSentinelMasterId("mymaster");
     nodes.forEach(primary::withSentinel);
-    RedisClient client = RedisClient.create(primary.build());
+    return single(primary.build());
+  }
+
+  private static RedisStringCommands<String, String> single(RedisURI address) {
+    RedisClient client = RedisClient.create(address);
     client.setOptions(ClientOptions.builder().disconnectedBehavior(REJECT).build());
     return client.connect().sync();
   }

@@ -4,11 +4,13 @@ import { createInterface } from "node:readline";
 
 const [mode, ...addresses] = process.argv.slice(2);
 
-export const usesSentinel = mode === "sentinel";
 export const nodes = addresses.map((address) => address.split(":")).map(([host, port]) => ({ host, port: Number(port) }));
 
-/** @param {{ incr(key: string): Promise<unknown> }} client */
-export function count(client) {
+/** @typedef {{ incr(key: string): Promise<unknown> }} Client */
+
+/** @param {Record<string, () => Client | Promise<Client>>} modes how to connect in each mode */
+export async function count(modes) {
+  const client = await modes[mode]();
   createInterface({ input: process.stdin }).on("line", async (key) => {
     const outcome = await client.incr(key).catch((error) => `failed: ${error}`);
     console.log(`${key} ${outcome}`);

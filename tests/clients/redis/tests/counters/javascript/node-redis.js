@@ -1,12 +1,17 @@
 // The counter of node-redis.
 
-import { createCluster, createSentinel } from "redis";
-import { count, nodes, usesSentinel } from "./counter.js";
+import { createClient, createCluster, createSentinel } from "redis";
+import { count, nodes } from "./counter.js";
+
+/** @param {import("./counter.js").Client & import("node:events").EventEmitter & { connect(): Promise<unknown> }} client */
+async function connected(client) {
+  await client.on("error", console.error).connect();
+  return client;
+}
 
 // By default, the Sentinel client sends a command again if its connection breaks.
-const client = usesSentinel
-  ? createSentinel({ name: "mymaster", sentinelRootNodes: nodes, maxCommandRediscovers: 0 })
-  : createCluster({ rootNodes: nodes.map((socket) => ({ socket })) });
-client.on("error", console.error);
-await client.connect();
-count(client);
+await count({
+  single: () => connected(createClient({ socket: nodes[0] })),
+  sentinel: () => connected(createSentinel({ name: "mymaster", sentinelRootNodes: nodes, maxCommandRediscovers: 0 })),
+  cluster: () => connected(createCluster({ rootNodes: nodes.map((socket) => ({ socket })) })),
+});
