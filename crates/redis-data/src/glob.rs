@@ -28,6 +28,18 @@ pub fn matches(pattern: &[u8], text: &[u8]) -> bool {
     }
 }
 
+/// Whether a pattern matches the start of a text, so that it can match a text that begins like this.
+pub fn matches_a_text_from(mut pattern: &[u8], start: &[u8]) -> bool {
+    for byte in start {
+        if pattern.starts_with(b"*") {
+            return true;
+        }
+        let Some(rest) = rest_after(pattern, *byte) else { return false };
+        pattern = rest;
+    }
+    true
+}
+
 /// The rest of a pattern after its first element, if that matches the byte.
 fn rest_after(pattern: &[u8], byte: u8) -> Option<&[u8]> {
     let (is_match, rest) = match pattern {

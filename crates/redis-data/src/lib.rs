@@ -14,7 +14,7 @@
 //! | `source` | the state that a draft reads, and which map a database is |
 //! | `request`, `reply`, `refusal` | the protocol in versions 2 and 3, and its errors |
 //! | `limits`, `memory` | how large values and writes may be, and how much memory running commands take |
-//! | `topic` | channels and patterns |
+//! | `topic`, `notification` | channels and patterns, and the events of keys |
 //! | `number`, `decimal`, `glob`, `codec` | floating-point numbers, decimal sums, pattern matching, byte strings |
 #![allow(missing_docs, rustdoc::private_intra_doc_links, reason = "only the other Redis crates use this one")]
 
@@ -27,6 +27,7 @@ pub mod glob;
 mod hyperloglog;
 pub mod limits;
 pub mod memory;
+pub mod notification;
 pub mod number;
 pub mod refusal;
 pub mod reply;

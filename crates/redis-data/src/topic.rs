@@ -6,8 +6,6 @@ use crate::glob::prefix;
 
 /// The overhead of a topic, in addition to its name.
 const TOPIC_BYTES: usize = 128;
-/// The prefix of the channels for keyspace notifications.
-const KEYSPACE_PREFIX: &[u8] = b"__key";
 /// The prefix of the keys under which the messages of shard channels are published.
 const SHARD_PREFIX: &[u8] = b"\0raftmap shard\0";
 /// The channel on which Sentinels announce a new primary. Its messages do not come from the map.
@@ -53,21 +51,14 @@ impl Topic {
         }
     }
 
-    /// Whether the topic is for keyspace notifications. Only patterns that start with their prefix receive them.
-    pub fn is_keyspace_notification(&self) -> bool {
-        self.kind != TopicKind::Shard && self.name.starts_with(KEYSPACE_PREFIX)
-    }
-
     /// Whether the topic is the channel for new primaries. It needs neither the map nor rights.
     pub fn is_primary_channel(&self) -> bool {
         self.kind == TopicKind::Channel && self.name == PRIMARY_CHANNEL
     }
 
-    /// Whether a user may receive the topic's messages. Permission to read a key includes all keys that start with it.
+    /// Whether a user may receive published messages. Permission to read a key includes all keys that start with it.
     pub fn is_readable(&self, may_read: impl FnOnce(&[u8]) -> bool) -> bool {
         let first_key: &[u8] = match self.kind {
-            // They can come from any key.
-            _ if self.is_keyspace_notification() => &[],
             TopicKind::Pattern => prefix(&self.name),
             TopicKind::Channel | TopicKind::Shard => &self.name,
         };

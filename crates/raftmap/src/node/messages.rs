@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use raftmap_state::{ChangedKeys, Fed, Feed, KeyRange};
+use raftmap_state::{ChangedKeys, Fed, Feed, KeyRange, MapName};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -20,7 +20,7 @@ pub struct MessageFeed {
 
 struct Started {
     feed: Arc<Feed>,
-    with_keys: bool,
+    maps: Arc<[MapName]>,
     /// Identifies the state machine of the feed.
     changed: ChangedKeys,
     /// Makes a follower apply entries without delay, and signals when a snapshot replaces the state machine.
@@ -37,12 +37,12 @@ impl MessageFeed {
         self.started.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Starts the feed, unless it runs, and sets whether it also returns the changes of keys.
-    pub fn start(&self, with_keys: bool) {
+    /// Starts the feed, unless it runs, and sets the maps whose changed keys it returns.
+    pub fn start(&self, maps: Arc<[MapName]>) {
         let mut started = self.started();
-        let started = started.get_or_insert_with(|| self.attach(with_keys));
-        started.with_keys = with_keys;
-        started.feed.set_with_keys(with_keys);
+        let started = started.get_or_insert_with(|| self.attach(Arc::clone(&maps)));
+        started.feed.set_maps(Arc::clone(&maps));
+        started.maps = maps;
     }
 
     /// Stops the feed, and discards what was not read.
@@ -50,17 +50,17 @@ impl MessageFeed {
         *self.started() = None;
     }
 
-    fn attach(&self, with_keys: bool) -> Started {
+    fn attach(&self, maps: Arc<[MapName]>) -> Started {
         let (shared, woken) = (&self.node.shared, Arc::clone(&self.woken));
         // No key is empty.
         let no_key = KeyRange { start: Bytes::new(), end: Bytes::from_static(&[0]) };
         let interest = shared.watches.register(vec![no_key], &shared.state);
         let changed = shared.state.get().reader.changed_keys();
         let feed = Feed::start(&changed, self.bytes_max, Box::new(move || woken.notify_one()));
-        feed.set_with_keys(with_keys);
+        feed.set_maps(Arc::clone(&maps));
         // The reader has to wait for the new signal.
         self.woken.notify_one();
-        Started { feed, with_keys, changed, interest }
+        Started { feed, maps, changed, interest }
     }
 
     fn take(&self) -> Option<Fed> {
@@ -70,7 +70,7 @@ impl MessageFeed {
             return started.feed.take();
         }
         // A snapshot contains no messages.
-        *started = self.attach(started.with_keys);
+        *started = self.attach(Arc::clone(&started.maps));
         Some(Fed::Gap)
     }
 

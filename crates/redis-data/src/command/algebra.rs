@@ -187,7 +187,12 @@ impl<'a> Query<'a> {
             draft.limits().check_write(bytes).and_then(|()| meter::collect(bytes))
         })?;
         let result = draft.build(kind, elements)?;
-        Ok(Reply::count(draft.store(key, result)))
+        let [of_sets, of_sorted_sets] = match self.operator {
+            Operator::Union => ["sunionstore", "zunionstore"],
+            Operator::Intersection => ["sinterstore", "zinterstore"],
+            Operator::Difference => ["sdiffstore", "zdiffstore"],
+        };
+        Ok(Reply::count(draft.store(key, result, if kind == Set { of_sets } else { of_sorted_sets })))
     }
 
     fn union(

@@ -7,6 +7,7 @@ use super::definition::Outcome;
 use super::strings::{padded, string};
 use super::words::{is, number};
 use crate::draft::Draft;
+use crate::notification::Class;
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::Reply;
 use crate::request::integer;
@@ -115,6 +116,7 @@ pub(super) fn run(draft: &mut Draft, words: &[Bytes], may_write: bool) -> Outcom
         return Ok(Reply::Array(all.iter().map(|(field, ..)| reply(field.read(&before))).collect()));
     };
     let mut value = padded(draft, &before, bytes)?;
+    let mut is_changed = value.len() > before.len();
     let apply = |(field, action, overflow): (Field, Action, Overflow)| {
         let old = field.read(&value);
         let new = match action {
@@ -125,11 +127,15 @@ pub(super) fn run(draft: &mut Draft, words: &[Bytes], may_write: bool) -> Outcom
         };
         let new = field.fit(new, overflow)?;
         field.write(&mut value, new);
+        is_changed |= new != old;
         Some(if matches!(action, Action::Set(_)) { old } else { new })
     };
     let replies = all.into_iter().map(apply).map(|number| number.map_or(Reply::Null, reply)).collect();
     if value != before {
         draft.replace(&words[0], string(&value.into())?);
+    }
+    if is_changed {
+        draft.notify(Class::String, "setbit", &words[0]);
     }
     Ok(Reply::Array(replies))
 }

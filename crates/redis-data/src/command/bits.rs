@@ -5,9 +5,10 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::definition::Outcome;
-use super::strings::{padded, string};
+use super::strings::{padded, replace, string};
 use super::words::{is, number};
 use crate::draft::{Draft, Expires};
+use crate::notification::Class;
 use crate::refusal::{BIT, BIT_OFFSET, Refusal, SYNTAX};
 use crate::reply::Reply;
 use crate::request::integer;
@@ -38,7 +39,7 @@ pub(super) fn set(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     if bit != was_set || offset / 8 >= before.len() {
         let mut value = padded(draft, &before, offset / 8 + 1)?;
         value[offset / 8] ^= u8::from(bit != was_set) << (7 - offset % 8);
-        draft.replace(&words[0], string(&value.into())?);
+        replace(draft, &words[0], string(&value.into())?, "setbit");
     }
     Ok(Reply::bool(was_set))
 }
@@ -163,10 +164,11 @@ pub(super) fn combine(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let values = values.collect::<Result<Vec<_>, _>>()?;
     let length = values.iter().map(Bytes::len).max().unwrap_or(0);
     if length == 0 {
-        draft.delete(target);
+        draft.delete_and_notify(target);
     } else {
         let result = operator(padded(draft, &values[0], length)?, &values[1..]);
         draft.set(target, string(&result.into())?, Expires::Never);
+        draft.notify(Class::String, "set", target);
     }
     Ok(Reply::count(length))
 }

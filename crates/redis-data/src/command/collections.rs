@@ -11,6 +11,7 @@ use crate::collection::{Kind, decode_score};
 use crate::draft::Draft;
 use crate::glob::matches;
 use crate::limits::ReplyLimit;
+use crate::notification::Class;
 use crate::number::format_double;
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::Reply;
@@ -126,6 +127,14 @@ pub(super) fn remove(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome 
     };
     let found = names.into_iter().filter_map(|name| Some((name.clone(), needed(name)?))).collect();
     remove_found(draft, &words[0], kind, &found)?;
+    if !found.is_empty() {
+        let event = match kind {
+            Kind::Hash => "hdel",
+            Kind::Set => "srem",
+            Kind::SortedSet => "zrem",
+        };
+        draft.notify_removal(Class::of(kind), event, &words[0]);
+    }
     Ok(Reply::count(found.len()))
 }
 

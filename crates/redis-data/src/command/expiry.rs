@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::definition::Outcome;
 use super::words::{is, number};
 use crate::draft::{Draft, Expires};
+use crate::notification::Class;
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::Reply;
 
@@ -134,12 +135,31 @@ fn set_expiry(draft: &mut Draft, words: &[Bytes], format: TimeFormat, command: &
         Ok(ms) if !format.is_absolute() && ms > 0 => Expires::In(ms),
         _ => Expires::At(u64::try_from(time_ms).unwrap_or_default()),
     };
-    Ok(Reply::bool(draft.expire(key, expires)))
+    Ok(Reply::bool(expire_and_notify(draft, key, expires)))
+}
+
+/// Gives a key an expiry time, or deletes it if that has passed. Returns whether the key existed.
+pub(super) fn expire_and_notify(draft: &mut Draft, key: &Bytes, expires: Expires) -> bool {
+    let existed = draft.expire(key, expires);
+    if existed {
+        let event = if draft.exists(key) { "expire" } else { "del" };
+        draft.notify(Class::Generic, event, key);
+    }
+    existed
+}
+
+/// Returns whether the key had an expiry time.
+pub(super) fn remove_expiry(draft: &mut Draft, key: &Bytes) -> bool {
+    let had_expiry = draft.expires(key).is_some_and(|expires| expires != Expires::Never);
+    if had_expiry {
+        draft.expire(key, Expires::Never);
+        draft.notify(Class::Generic, "persist", key);
+    }
+    had_expiry
 }
 
 pub(super) fn persist(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let expires = draft.expires(&words[0]).is_some_and(|expires| expires != Expires::Never);
-    Ok(Reply::bool(expires && draft.expire(&words[0], Expires::Never)))
+    Ok(Reply::bool(remove_expiry(draft, &words[0])))
 }
 
 pub(super) fn ttl(draft: &mut Draft, words: &[Bytes]) -> Outcome {

@@ -10,6 +10,7 @@ use super::words::{is, number};
 use crate::collection::Collection;
 use crate::collection::Kind::Hash;
 use crate::draft::Draft;
+use crate::notification::Class;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 
@@ -55,6 +56,16 @@ fn apply(hash: &mut Collection, field: &[u8], time_ms: Option<u64>, now_ms: u64)
     stays
 }
 
+/// Records the events of [`apply`], for all fields of a command together.
+fn notify_applied(draft: &mut Draft, key: &Bytes, time_ms: Option<u64>) {
+    let event = match time_ms {
+        None => "hpersist",
+        Some(time_ms) if time_ms > draft.now_ms() => "hexpire",
+        Some(_) => "hdel",
+    };
+    draft.notify_removal(Class::Hash, event, key);
+}
+
 /// Calls `each` for the fields that exist, with their expiry times.
 fn change_each(
     draft: &mut Draft,
@@ -79,20 +90,33 @@ pub(super) fn expire(draft: &mut Draft, words: &[Bytes], format: TimeFormat, com
         Ok(condition) => (condition, &words[3..]),
         Err(_) => (ExpiryCondition::default(), &words[2..]),
     };
-    change_each(draft, &words[0], fields(rest, 1)?, |hash, field, before| {
-        Reply::Integer(match condition.allow(before.map(u64::cast_signed), time_ms.cast_signed()) {
+    let mut is_applied = false;
+    let reply = change_each(draft, &words[0], fields(rest, 1)?, |hash, field, before| {
+        let is_allowed = condition.allow(before.map(u64::cast_signed), time_ms.cast_signed());
+        is_applied |= is_allowed;
+        Reply::Integer(match is_allowed {
             false => 0,
             true if apply(hash, field, Some(time_ms), now_ms) => 1,
             true => 2,
         })
-    })
+    })?;
+    if is_applied {
+        notify_applied(draft, &words[0], Some(time_ms));
+    }
+    Ok(reply)
 }
 
 pub(super) fn persist(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     draft.load(&words[0], &[Hash])?;
-    change_each(draft, &words[0], fields(&words[1..], 1)?, |hash, field, before| {
+    let mut is_applied = false;
+    let reply = change_each(draft, &words[0], fields(&words[1..], 1)?, |hash, field, before| {
+        is_applied |= before.is_some();
         before.map_or(PERMANENT, |_| Reply::bool(apply(hash, field, None, 0)))
-    })
+    })?;
+    if is_applied {
+        notify_applied(draft, &words[0], None);
+    }
+    Ok(reply)
 }
 
 /// `HTTL` and its forms.
@@ -120,13 +144,22 @@ fn get_and_change(draft: &mut Draft, key: &Bytes, fields: &[Bytes], time_ms: Opt
     let (values, now_ms) =
         (values_of(draft.reply_limit(), draft.collection(key, Hash)?, fields)?, draft.now_ms());
     let Some(time_ms) = time_ms else { return Ok(Reply::Array(values)) };
-    draft.change(key, Hash, |hash| {
-        let reply = |(field, value): (&Bytes, Reply)| match hash.get(field) {
-            Some(_) => (apply(hash, field, time_ms, now_ms), value).1,
-            None => Reply::Null,
+    let mut is_applied = false;
+    let reply = draft.change(key, Hash, |hash| {
+        let reply = |(field, value): (&Bytes, Reply)| {
+            if !hash.contains(field) {
+                return Reply::Null;
+            }
+            is_applied |= time_ms.is_some() || hash.expiry(field).is_some();
+            apply(hash, field, time_ms, now_ms);
+            value
         };
         Ok(Reply::Array(fields.iter().zip(values).map(reply).collect()))
-    })
+    })?;
+    if is_applied {
+        notify_applied(draft, key, time_ms);
+    }
+    Ok(reply)
 }
 
 pub(super) fn get_ex(draft: &mut Draft, words: &[Bytes]) -> Outcome {
@@ -166,11 +199,11 @@ pub(super) fn set_ex(draft: &mut Draft, words: &[Bytes]) -> Outcome {
         }
     }
     let (pairs, now_ms) = (fields(rest, 2)?.chunks(2), draft.now_ms());
-    draft.change(&words[0], Hash, |hash| {
+    let is_set = draft.change(&words[0], Hash, |hash| {
         if must_exist
             .is_some_and(|must_exist| pairs.clone().any(|pair| hash.get(&pair[0]).is_some() != must_exist))
         {
-            return Ok(Reply::bool(false));
+            return Ok(false);
         }
         for pair in pairs {
             hash.update(&pair[0], pair[1].clone());
@@ -178,6 +211,13 @@ pub(super) fn set_ex(draft: &mut Draft, words: &[Bytes]) -> Outcome {
                 apply(hash, &pair[0], expiry.flatten(), now_ms);
             }
         }
-        Ok(Reply::bool(true))
-    })
+        Ok(true)
+    })?;
+    if is_set {
+        draft.notify(Class::Hash, "hset", &words[0]);
+        if let Some(time_ms) = expiry.flatten() {
+            notify_applied(draft, &words[0], Some(time_ms));
+        }
+    }
+    Ok(Reply::bool(is_set))
 }

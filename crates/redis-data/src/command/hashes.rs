@@ -10,6 +10,7 @@ use crate::collection::Collection;
 use crate::collection::Kind::Hash;
 use crate::draft::Draft;
 use crate::limits::ReplyLimit;
+use crate::notification::Class;
 use crate::number::parse_double;
 use crate::refusal::{HASH_NOT_A_FLOAT, HASH_NOT_AN_INTEGER, OVERFLOW, Refusal};
 use crate::reply::{OK, Reply};
@@ -29,9 +30,11 @@ fn set_fields(draft: &mut Draft, words: &[Bytes], command: &str) -> Result<usize
     if !pairs.len().is_multiple_of(2) {
         return Err(wrong_number(command));
     }
-    draft.change(key, Hash, |hash| {
+    let added = draft.change(key, Hash, |hash| {
         Ok(pairs.chunks(2).filter(|pair| hash.set(pair[0].clone(), pair[1].clone())).count())
-    })
+    })?;
+    draft.notify(Class::Hash, "hset", key);
+    Ok(added)
 }
 
 pub(super) fn set_new(draft: &mut Draft, words: &[Bytes]) -> Outcome {
@@ -82,23 +85,27 @@ pub(super) fn str_len(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 
 pub(super) fn incr_by(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let amount = number(&words[2])?;
-    draft.change(&words[0], Hash, |hash| {
+    let sum = draft.change(&words[0], Hash, |hash| {
         let before =
             hash.get(&words[1]).map_or(Ok(0), |digits| integer(&digits).ok_or(HASH_NOT_AN_INTEGER))?;
         let sum = before.checked_add(amount).ok_or(OVERFLOW)?;
         hash.update(&words[1], sum.to_string().into());
-        Ok(Reply::Integer(sum))
-    })
+        Ok(sum)
+    })?;
+    draft.notify(Class::Hash, "hincrby", &words[0]);
+    Ok(Reply::Integer(sum))
 }
 
 pub(super) fn incr_by_float(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     if parse_double(&words[2]).is_some_and(f64::is_infinite) {
         return Err(Refusal::new("ERR value is NaN or Infinity"));
     }
-    draft.change(&words[0], Hash, |hash| {
+    let sum = draft.change(&words[0], Hash, |hash| {
         let before = hash.get(&words[1]).unwrap_or_else(|| "0".into());
         let sum = Bytes::from(strings::sum(&before, &words[2], HASH_NOT_A_FLOAT)?);
         hash.update(&words[1], sum.clone());
-        Ok(Reply::Bulk(sum))
-    })
+        Ok(sum)
+    })?;
+    draft.notify(Class::Hash, "hincrbyfloat", &words[0]);
+    Ok(Reply::Bulk(sum))
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::definition::Outcome;
+use super::strings::replace;
 use crate::draft::Draft;
 use crate::hyperloglog::HyperLogLog;
 use crate::refusal::Refusal;
@@ -15,7 +16,7 @@ fn read(draft: &mut Draft, key: &Bytes) -> Result<Option<HyperLogLog>, Refusal> 
 fn write(draft: &mut Draft, key: &Bytes, sketch: HyperLogLog) -> Result<(), Refusal> {
     let value = sketch.encode();
     draft.limits().check_value(value.len())?;
-    draft.replace(key, value.into());
+    replace(draft, key, value.into(), "pfadd");
     Ok(())
 }
 

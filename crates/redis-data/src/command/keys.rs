@@ -7,13 +7,14 @@ use super::help::help;
 use super::words::{is, number};
 use crate::collection::Type;
 use crate::draft::Draft;
+use crate::notification::Class;
 use crate::refusal::{NO_SUCH_KEY, Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
 use crate::source::database_of;
 use crate::topic::TopicKind;
 
 pub(super) fn del(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    Ok(Reply::count(words.iter().filter(|key| draft.delete(key)).count()))
+    Ok(Reply::count(words.iter().filter(|key| draft.delete_and_notify(key)).count()))
 }
 
 pub(super) fn exists(draft: &mut Draft, words: &[Bytes]) -> Outcome {
@@ -29,6 +30,12 @@ pub(super) fn rename(draft: &mut Draft, words: &[Bytes]) -> Outcome {
         return Err(NO_SUCH_KEY);
     }
     draft.rename(&words[0], &words[1]);
+    if words[0] != words[1] {
+        // To Redis, the target is new even if it replaces a key.
+        draft.notify_created(&words[1]);
+        draft.notify(Class::Generic, "rename_from", &words[0]);
+        draft.notify(Class::Generic, "rename_to", &words[1]);
+    }
     Ok(OK)
 }
 
@@ -59,7 +66,10 @@ pub(super) fn copy(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     if !draft.exists(&words[0]) || (!replaces && draft.exists(&words[1])) {
         return Ok(Reply::Integer(0));
     }
-    draft.copy(&words[0], &words[1]).map(|()| Reply::Integer(1))
+    draft.copy(&words[0], &words[1])?;
+    draft.notify_created(&words[1]);
+    draft.notify(Class::Generic, "copy_to", &words[1]);
+    Ok(Reply::Integer(1))
 }
 
 pub(super) fn publish(draft: &mut Draft, words: &[Bytes]) -> Outcome {

@@ -10,6 +10,7 @@ use super::page::Page;
 use super::words::{bulk, is, number, wrong_number};
 use crate::collection::Type;
 use crate::draft::Draft;
+use crate::notification::Class;
 use crate::refusal::{NO_SUCH_KEY, Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
 
@@ -27,6 +28,14 @@ impl End {
             .find(|(name, _)| is(word, name))
             .map(|(_, end)| end)
             .ok_or(SYNTAX)
+    }
+
+    fn push_event(self) -> &'static str {
+        if self == Self::Left { "lpush" } else { "rpush" }
+    }
+
+    fn pop_event(self) -> &'static str {
+        if self == Self::Left { "lpop" } else { "rpop" }
     }
 
     /// The indexes of up to `count` items at this end.
@@ -56,10 +65,12 @@ fn items_reply(items: Vec<Bytes>) -> Reply {
 }
 
 pub(super) fn push(draft: &mut Draft, words: &[Bytes], end: End) -> Outcome {
-    draft.change_list(&words[0], |list| {
+    let len = draft.change_list(&words[0], |list| {
         words[1..].iter().for_each(|item| list.push(end == End::Left, item.clone()));
-        Reply::count(list.len())
-    })
+        list.len()
+    })?;
+    draft.notify(Class::List, end.push_event(), &words[0]);
+    Ok(Reply::count(len))
 }
 
 pub(super) fn push_existing(draft: &mut Draft, words: &[Bytes], end: End) -> Outcome {
@@ -81,6 +92,7 @@ fn take(draft: &mut Draft, key: &Bytes, end: End, count: usize) -> Result<Vec<By
     let indexes = end.indexes(if page.is_full() { items.len() } else { count }, list.len());
     if !indexes.is_empty() {
         remove_indexes(draft, key, &[indexes])?;
+        draft.notify_removal(Class::List, end.pop_event(), key);
     }
     Ok(items)
 }
@@ -119,6 +131,8 @@ pub(super) fn move_item(draft: &mut Draft, words: &[Bytes], from: End, to: End) 
     draft.change_list(&words[1], |list| list.push(to == End::Left, item.clone()))?;
     let indexes = from.indexes(1, draft.list(&words[0])?.len());
     remove_indexes(draft, &words[0], &[indexes])?;
+    draft.notify(Class::List, to.push_event(), &words[1]);
+    draft.notify_removal(Class::List, from.pop_event(), &words[0]);
     Ok(Reply::Bulk(item))
 }
 
@@ -139,7 +153,9 @@ pub(super) fn get(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 pub(super) fn set(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let len = Some(draft.list(&words[0])?.len()).filter(|len| *len > 0).ok_or(NO_SUCH_KEY)?;
     let index = index(number(&words[1])?, len).ok_or(Refusal::new("ERR index out of range"))?;
-    draft.change_list(&words[0], |list| list.set(index, words[2].clone())).map(|()| OK)
+    draft.change_list(&words[0], |list| list.set(index, words[2].clone()))?;
+    draft.notify(Class::List, "lset", &words[0]);
+    Ok(OK)
 }
 
 pub(super) fn range(draft: &mut Draft, words: &[Bytes]) -> Outcome {
@@ -154,6 +170,9 @@ pub(super) fn trim(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let kept = indexes(first, last, len);
     if kept.len() < len {
         remove_indexes(draft, &words[0], &[0..kept.start, kept.end..len])?;
+    }
+    if len > 0 {
+        draft.notify_removal(Class::List, "ltrim", &words[0]);
     }
     Ok(OK)
 }
@@ -194,10 +213,12 @@ pub(super) fn insert(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let Some(pivot) = find(draft, &words[0], &words[2], (End::Left, usize::MAX))?.next() else {
         return Ok(Reply::Integer(-1));
     };
-    draft.change_list(&words[0], |list| {
+    let len = draft.change_list(&words[0], |list| {
         list.insert(pivot + offset, words[3].clone());
-        Reply::count(list.len())
-    })
+        list.len()
+    })?;
+    draft.notify(Class::List, "linsert", &words[0]);
+    Ok(Reply::count(len))
 }
 
 pub(super) fn remove(draft: &mut Draft, words: &[Bytes]) -> Outcome {
@@ -213,6 +234,7 @@ pub(super) fn remove(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     found.sort_unstable_by_key(|indexes| indexes.start);
     if !found.is_empty() {
         remove_indexes(draft, &words[0], &found)?;
+        draft.notify_removal(Class::List, "lrem", &words[0]);
     }
     Ok(Reply::count(found.iter().map(Range::len).sum()))
 }

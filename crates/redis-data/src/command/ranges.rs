@@ -8,6 +8,7 @@ use super::words::{is, number};
 use crate::collection::Kind::SortedSet;
 use crate::collection::{Collection, LAST_POSITION, after_score, encode_score};
 use crate::draft::Draft;
+use crate::notification::Class;
 use crate::number::parse_double;
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::Reply;
@@ -164,7 +165,7 @@ pub(super) fn store(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let query = Some(Query::parse(&words[2..], None)?).filter(|query| !query.with_scores).ok_or(SYNTAX)?;
     draft.load(&words[1], &[SortedSet])?;
     let set = draft.build(SortedSet, query.members(draft.loaded(&words[1])))?;
-    Ok(Reply::count(draft.store(&words[0], set)))
+    Ok(Reply::count(draft.store(&words[0], set, "zrangestore")))
 }
 
 pub(super) fn count(draft: &mut Draft, words: &[Bytes], by: By) -> Outcome {
@@ -176,12 +177,25 @@ pub(super) fn count(draft: &mut Draft, words: &[Bytes], by: By) -> Outcome {
 
 pub(super) fn remove(draft: &mut Draft, words: &[Bytes], by: By) -> Outcome {
     let range = Range::parse(by, &words[1], &words[2])?;
+    let removed = remove_range(draft, &words[0], &range)?;
+    if removed > 0 {
+        let event = match by {
+            By::Rank => "zremrangebyrank",
+            By::Score => "zremrangebyscore",
+            By::Member => "zremrangebylex",
+        };
+        draft.notify_removal(Class::SortedSet, event, &words[0]);
+    }
+    Ok(Reply::count(removed))
+}
+
+fn remove_range(draft: &mut Draft, key: &Bytes, range: &Range) -> Result<usize, Refusal> {
     if draft.check_queues().is_ok() {
-        let (start, end) = range.exact_positions(draft.collection(&words[0], SortedSet)?);
-        return draft.change(&words[0], SortedSet, |set| Ok(Reply::count(set.remove_range(start, end))));
+        let (start, end) = range.exact_positions(draft.collection(key, SortedSet)?);
+        return draft.change(key, SortedSet, |set| Ok(set.remove_range(start, end)));
     }
     let members =
-        collect(draft.reply_limit(), range.members(draft.collection(&words[0], SortedSet)?, false, None))?;
-    remove_found(draft, &words[0], SortedSet, &members)?;
-    Ok(Reply::count(members.len()))
+        collect(draft.reply_limit(), range.members(draft.collection(key, SortedSet)?, false, None))?;
+    remove_found(draft, key, SortedSet, &members)?;
+    Ok(members.len())
 }

@@ -8,6 +8,7 @@ use super::page::Page;
 use super::words::bulk;
 use crate::collection::Kind::Set;
 use crate::draft::Draft;
+use crate::notification::Class;
 use crate::reply::Reply;
 use crate::request::integer;
 
@@ -22,9 +23,13 @@ pub(super) fn members_reply(mut members: Elements) -> Reply {
 }
 
 pub(super) fn add(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    draft.change(&words[0], Set, |set| {
-        Ok(Reply::count(words[1..].iter().filter(|member| set.set((*member).clone(), Bytes::new())).count()))
-    })
+    let added = draft.change(&words[0], Set, |set| {
+        Ok(words[1..].iter().filter(|member| set.set((*member).clone(), Bytes::new())).count())
+    })?;
+    if added > 0 {
+        draft.notify(Class::Set, "sadd", &words[0]);
+    }
+    Ok(Reply::count(added))
 }
 
 pub(super) fn contains_many(draft: &mut Draft, words: &[Bytes]) -> Outcome {
@@ -45,8 +50,12 @@ pub(super) fn move_member(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let is_member = draft.collection(from, Set)?.get(member).is_some();
     if is_member && from != to {
         // Add first, because only that can fail.
-        draft.change(to, Set, |set| Ok(set.set(member.clone(), Bytes::new())))?;
+        let is_added = draft.change(to, Set, |set| Ok(set.set(member.clone(), Bytes::new())))?;
         draft.change(from, Set, |set| Ok(set.remove(member)))?;
+        draft.notify_removal(Class::Set, "srem", from);
+        if is_added {
+            draft.notify(Class::Set, "sadd", to);
+        }
     }
     Ok(Reply::bool(is_member))
 }
@@ -57,6 +66,9 @@ pub(super) fn pop(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let chosen = draft.collection(&words[0], Set)?.random(count.unwrap_or(1), true);
     let mut popped: Elements = chosen.take_while(|(member, _)| page.admits(member.len())).collect();
     remove_found(draft, &words[0], Set, &popped)?;
+    if !popped.is_empty() {
+        draft.notify_removal(Class::Set, "spop", &words[0]);
+    }
     Ok(match count {
         Some(_) => Reply::Set(names(popped)),
         None => bulk(popped.pop().map(|(member, _)| member)),

@@ -9,6 +9,7 @@ use super::words::{is, wrong_number};
 use crate::collection::Kind::SortedSet;
 use crate::collection::{Collection, LAST_POSITION, decode_score, encode_score};
 use crate::draft::Draft;
+use crate::notification::Class;
 use crate::number::parse_double;
 use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX};
 use crate::reply::Reply;
@@ -76,7 +77,8 @@ impl AddOptions {
             draft.check_member(SortedSet, &pair[1]).and(parse_double(&pair[0]).ok_or(NOT_A_FLOAT))
         };
         let scores = pairs.chunks(2).map(parse).collect::<Result<Vec<f64>, _>>()?;
-        draft.change(key, SortedSet, |set| {
+        let mut is_changed = false;
+        let reply = draft.change(key, SortedSet, |set| {
             let (mut count, mut last) = (0, None);
             for (member, score) in pairs.iter().skip(1).step_by(2).zip(scores) {
                 let mut new = Ok(None);
@@ -85,12 +87,17 @@ impl AddOptions {
                     new.clone().ok()?.map(encode_score)
                 });
                 last = new?;
-                let is_counted =
-                    |new| before.is_none_or(|before| self.counts_changed && before != encode_score(new));
-                count += usize::from(last.is_some_and(is_counted));
+                let differs =
+                    last.is_some_and(|new| before.as_ref().is_none_or(|before| *before != encode_score(new)));
+                count += usize::from(differs && (before.is_none() || self.counts_changed));
+                is_changed |= differs;
             }
             Ok(if self.increments { last.map_or(Reply::Null, Reply::Double) } else { Reply::count(count) })
-        })
+        })?;
+        if is_changed {
+            draft.notify(Class::SortedSet, if self.increments { "zincr" } else { "zadd" }, key);
+        }
+        Ok(reply)
     }
 }
 
@@ -143,6 +150,9 @@ fn pop_end(draft: &mut Draft, key: &Bytes, count: usize, highest: bool) -> Resul
         })?;
     } else {
         remove_found(draft, key, SortedSet, &popped)?;
+    }
+    if !popped.is_empty() {
+        draft.notify_removal(Class::SortedSet, if highest { "zpopmax" } else { "zpopmin" }, key);
     }
     Ok(popped)
 }

@@ -3,11 +3,12 @@
 use bytes::Bytes;
 
 use super::definition::Outcome;
-use super::expiry::ExpiryOption;
+use super::expiry::{ExpiryOption, expire_and_notify, remove_expiry};
 use super::words::{bulk, is, number};
 use crate::collection::Type;
 use crate::decimal::{self, SumError};
 use crate::draft::{Draft, Expires};
+use crate::notification::Class;
 use crate::refusal::{NOT_A_FLOAT, NOT_AN_INTEGER, NOT_FINITE, OFFSET, OVERFLOW, RESERVED, Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
 use crate::request::integer;
@@ -26,6 +27,24 @@ pub(super) fn string(value: &Bytes) -> Result<Bytes, Refusal> {
     if Type::of(value) != Type::String { Err(RESERVED) } else { Ok(value.clone()) }
 }
 
+/// Sets a string, with the events of `SET`.
+fn set_and_notify(draft: &mut Draft, key: &Bytes, value: Bytes, expires: Expires) {
+    draft.set(key, value, expires);
+    draft.notify(Class::String, "set", key);
+    if expires != Expires::Never {
+        draft.notify(Class::Generic, "expire", key);
+    }
+    if draft.remaining_ms(expires) == Some(0) {
+        draft.notify(Class::Expired, "expired", key);
+    }
+}
+
+/// Sets a string, which keeps its expiry time.
+pub(super) fn replace(draft: &mut Draft, key: &Bytes, value: Bytes, event: &'static str) {
+    draft.replace(key, value);
+    draft.notify(Class::String, event, key);
+}
+
 pub(super) fn get(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     draft.string(&words[0]).map(bulk)
 }
@@ -36,13 +55,13 @@ pub(super) fn get_many(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 
 pub(super) fn get_set(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let before = draft.string(&words[0])?;
-    draft.set(&words[0], string(&words[1])?, Expires::Never);
+    set_and_notify(draft, &words[0], string(&words[1])?, Expires::Never);
     Ok(bulk(before))
 }
 
 pub(super) fn get_del(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let before = draft.string(&words[0])?;
-    draft.delete(&words[0]);
+    draft.delete_and_notify(&words[0]);
     Ok(bulk(before))
 }
 
@@ -57,8 +76,8 @@ pub(super) fn get_ex(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     match expiry {
         ExpiryOption::Unset => {}
         // For `GETEX`, this option is `PERSIST`, which removes the expiry time.
-        ExpiryOption::Keep => drop(draft.expire(&words[0], Expires::Never)),
-        ExpiryOption::Expires(expires) => drop(draft.expire(&words[0], expires)),
+        ExpiryOption::Keep => drop(remove_expiry(draft, &words[0])),
+        ExpiryOption::Expires(expires) => drop(expire_and_notify(draft, &words[0], expires)),
     }
     Ok(bulk(value))
 }
@@ -82,9 +101,9 @@ pub(super) fn set(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let is_written = (!absent || !draft.exists(key)) && (!present || draft.exists(key));
     if is_written {
         match expiry {
-            ExpiryOption::Unset => draft.set(key, value, Expires::Never),
-            ExpiryOption::Keep => draft.replace(key, value),
-            ExpiryOption::Expires(expires) => draft.set(key, value, expires),
+            ExpiryOption::Unset => set_and_notify(draft, key, value, Expires::Never),
+            ExpiryOption::Keep => replace(draft, key, value, "set"),
+            ExpiryOption::Expires(expires) => set_and_notify(draft, key, value, expires),
         }
     }
     Ok(match (returns, is_written) {
@@ -97,7 +116,7 @@ pub(super) fn set(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 pub(super) fn set_new(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let is_new = !draft.exists(&words[0]);
     if is_new {
-        draft.set(&words[0], string(&words[1])?, Expires::Never);
+        set_and_notify(draft, &words[0], string(&words[1])?, Expires::Never);
     }
     Ok(Reply::bool(is_new))
 }
@@ -117,14 +136,14 @@ fn set_expiring(
     command: &str,
 ) -> Outcome {
     let expires = format.parse_expiry(&words[1], command)?;
-    draft.set(&words[0], string(&words[2])?, expires);
+    set_and_notify(draft, &words[0], string(&words[2])?, expires);
     Ok(OK)
 }
 
 pub(super) fn set_many(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let values = words.chunks(2).map(|pair| string(&pair[1])).collect::<Result<Vec<_>, _>>()?;
     for (pair, value) in words.chunks(2).zip(values) {
-        draft.set(&pair[0], value, Expires::Never);
+        set_and_notify(draft, &pair[0], value, Expires::Never);
     }
     Ok(OK)
 }
@@ -142,7 +161,7 @@ pub(super) fn append(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     draft.limits().check_value(before.len() + words[1].len())?;
     let after = Bytes::from([&before[..], &words[1]].concat());
     let length = after.len();
-    draft.replace(&words[0], string(&after)?);
+    replace(draft, &words[0], string(&after)?, "append");
     Ok(Reply::count(length))
 }
 
@@ -175,7 +194,7 @@ pub(super) fn set_range(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let mut after = padded(draft, &before.unwrap_or_default(), end)?;
     after[offset..end].copy_from_slice(&words[2]);
     let length = after.len();
-    draft.replace(&words[0], string(&after.into())?);
+    replace(draft, &words[0], string(&after.into())?, "setrange");
     Ok(Reply::count(length))
 }
 
@@ -199,14 +218,14 @@ pub(super) fn decr_by(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 fn add(draft: &mut Draft, key: &Bytes, amount: i64) -> Outcome {
     let before = draft.string(key)?.map_or(Ok(0), |digits| integer(&digits).ok_or(NOT_AN_INTEGER))?;
     let sum = before.checked_add(amount).ok_or(OVERFLOW)?;
-    draft.replace(key, sum.to_string().into());
+    replace(draft, key, sum.to_string().into(), "incrby");
     Ok(Reply::Integer(sum))
 }
 
 pub(super) fn incr_by_float(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let before = draft.string(&words[0])?.unwrap_or_else(|| "0".into());
     let sum = Bytes::from(sum(&before, &words[1], NOT_A_FLOAT)?);
-    draft.replace(&words[0], sum.clone());
+    replace(draft, &words[0], sum.clone(), "incrbyfloat");
     Ok(Reply::Bulk(sum))
 }
 

@@ -8,6 +8,7 @@ use raftmap_state::{LEVEL_OF_ELEMENTS, LEVEL_OF_QUEUES, Operation, RenameEntry};
 use super::slot::{Content, Current, Expires, Read, STRUCTURE_BYTES};
 use super::{Draft, KeptRanks};
 use crate::collection::{Collection, Forms, Kind, List, SORTED_MEMBER_BYTES_MAX, Stream, Structure, Type};
+use crate::notification::Class;
 use crate::refusal::{NO_LONG_MEMBERS, NO_QUEUES, NO_SETS, Refusal, WRONG_TYPE};
 
 /// What an absent key is read as.
@@ -147,6 +148,7 @@ impl Draft {
             let (result, is_changed) = (change(&mut new), new.take_is_changed());
             if is_changed {
                 self.check_creation(kind)?;
+                self.note_created(key);
                 self.slots[index].now = Some(Box::new(Current {
                     content: Content::Structure(Box::new(new)),
                     expires: Expires::Never,
@@ -220,12 +222,13 @@ impl Draft {
     }
 
     /// Replaces a key by a collection, or deletes it if that is empty. Returns the number of elements.
-    pub(crate) fn store(&mut self, key: &Bytes, collection: Collection) -> usize {
-        let len = collection.len();
+    pub(crate) fn store(&mut self, key: &Bytes, collection: Collection, event: &'static str) -> usize {
+        let (len, class) = (collection.len(), Class::of(collection.kind()));
         if len == 0 {
-            self.delete(key);
+            self.delete_and_notify(key);
         } else {
             self.store_structure(key, Structure::Collection(collection), Expires::Never);
+            self.notify(class, event, key);
         }
         len
     }

@@ -8,6 +8,7 @@ mod channels;
 mod collections;
 mod kept_ranks;
 mod loaded;
+mod notifications;
 mod revision;
 mod size;
 mod slot;
@@ -27,6 +28,7 @@ use raftmap_state::{KeyHead, Operation, PublishEntry};
 pub use self::changes::Changes;
 pub use self::kept_ranks::{DraftRanks, KeptRanks};
 use self::loaded::Loaded;
+use self::notifications::Notifications;
 pub(crate) use self::slot::Expires;
 pub use self::slot::KeyState;
 use self::slot::{Content, Current, Read, Slot, memory_of_value};
@@ -65,6 +67,7 @@ pub struct Draft {
     /// [`Self::pack`], key by key.
     operations: Vec<Operation>,
     messages: Vec<PublishEntry>,
+    notifications: Notifications,
     /// For the reply of `PUBLISH`.
     subscribers: Option<Arc<dyn Audience>>,
     /// The keys with values from the source, and those with structures.
@@ -102,6 +105,7 @@ impl Draft {
             slots,
             operations,
             messages,
+            notifications: Notifications::default(),
             subscribers: None,
             loaded,
             decoded,
@@ -205,6 +209,7 @@ impl Draft {
             keeps_hashes_whole: self.keeps_hashes_whole,
             kept_ranks: self.kept_ranks.clone(),
             takes_ranks: self.takes_ranks,
+            notifications: self.notifications.to_empty(),
             subscribers: self.subscribers.clone(),
             predecessors: self.predecessors.clone(),
             size_max: self.size_max,
@@ -350,6 +355,9 @@ impl Draft {
 
     /// Sets or deletes a key, and returns the index of its slot.
     fn replace_slot(&mut self, key: &Bytes, now: Option<Current>, written_bytes: usize) -> usize {
+        if now.is_some() {
+            self.note_if_created(key);
+        }
         let index = self.index(key);
         self.slots[index].replace(now);
         self.set_written(index, written_bytes);
@@ -409,6 +417,7 @@ impl Draft {
     /// Sets a key, or deletes it if its expiry time has passed.
     pub(crate) fn set(&mut self, key: &Bytes, value: Bytes, expires: Expires) {
         if self.remaining_ms(expires) == Some(0) {
+            self.note_if_created(key);
             self.replace_slot(key, None, 0);
             return;
         }

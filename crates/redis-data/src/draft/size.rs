@@ -55,7 +55,7 @@ impl Draft {
             other => ELEMENT_BYTES + other.key().len(),
         });
         let messages = self.messages.iter().map(|it| ELEMENT_BYTES + it.key.len() + it.value.len());
-        let others = operations.chain(messages).sum();
+        let others = operations.chain(messages).sum::<usize>() + self.notifications.bytes;
         self.tally.measured(held_bytes + others);
         // The keys of a script can be in its draft for another database.
         if !self.slots.is_empty() {

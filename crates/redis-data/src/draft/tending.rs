@@ -5,7 +5,8 @@ use raftmap_state::{Operation, PutEntry};
 
 use super::slot::{Read, Slot};
 use super::{Draft, Invalid};
-use crate::collection::{Kind, Type};
+use crate::collection::{Kind, Structure, Type};
+use crate::notification::Class;
 use crate::timers::key_timer;
 
 impl Draft {
@@ -17,10 +18,19 @@ impl Draft {
     fn step(&mut self, index: usize) -> bool {
         let now_ms = self.now_ms;
         let Some(Ok(Some(structure))) = self.is_due(index).then(|| self.decode(index)) else { return false };
+        let count_fields = |structure: &Structure| match structure {
+            Structure::Collection(hash) if hash.kind() == Kind::Hash => hash.len(),
+            _ => 0,
+        };
+        let fields = count_fields(structure);
         structure.tend(now_ms);
+        let has_expired_fields = count_fields(structure) < fields;
         let slot = &mut self.slots[index];
         slot.read = Read::ValueAndExpiry;
         slot.changed();
+        if has_expired_fields && let Some(key) = self.slots.get_index(index).map(|(key, _)| key.clone()) {
+            self.notify_removal(Class::Hash, "hexpired", &key);
+        }
         true
     }
 

@@ -25,6 +25,7 @@ impl Draft {
     /// draft has no predecessors. The contents of keys are freed as it grows, so no command can run afterwards.
     pub fn pack(&mut self) -> (Option<PackedTxn>, DraftRanks) {
         let (mut txn, mut timers, mut ranks) = (PackedTxn::default(), Vec::new(), Vec::new());
+        let has_changes = self.slots.values().any(|slot| slot.is_changed);
         let (predecessors, changes) = (&self.predecessors, &mut self.changes);
         let revision = |number| match place_of(predecessors, number) {
             Some(nth) => predecessors[nth].changes.revision.clone(),
@@ -49,7 +50,9 @@ impl Draft {
             slot.now = None;
             self.operations.drain(..).for_each(|operation| add(operation, slot.before.revision));
         }
-        let messages = self.messages.drain(..).map(Operation::Publish);
+        let messages =
+            self.notifications.among(std::mem::take(&mut self.messages), self.database, has_changes);
+        let messages = messages.map(Operation::Publish);
         timers.into_iter().chain(messages).for_each(|operation| add(operation, LogIndex(0)));
         if !txn.has_operations() && self.predecessors.is_empty() {
             return (None, DraftRanks(ranks));

@@ -45,6 +45,22 @@ impl Connection<'_> {
         self.last_command.ends_with("subscribe")
     }
 
+    fn may_read(&self, rights: &Rights, database: usize, key: &[u8]) -> bool {
+        self.shared.databases.get(database).rights(rights).read().contains(key)
+    }
+
+    fn may_subscribe(&self, rights: &Rights, topic: &Topic) -> bool {
+        topic.is_permitted(|database, key| self.may_read(rights, database, key))
+    }
+
+    /// A pattern can match the notifications of several databases, and published messages.
+    fn may_receive(&self, rights: &Rights, message: &Message) -> bool {
+        match message.database {
+            Some(database) => self.may_read(rights, database, b""),
+            None => !message.topic.names_notifications() || self.may_read(rights, 0, &message.channel),
+        }
+    }
+
     /// One read serves a run of subscriptions. With one each, they would fall behind a producer with many threads.
     async fn revision_to_subscribe_at(&mut self) -> Result<u64, MapError> {
         let revision = match self.subscribed_since {
@@ -62,7 +78,7 @@ impl Connection<'_> {
     ) -> Result<Outcome, MapError> {
         // Copies, since slices would keep the buffer of the request.
         let topics: Vec<Topic> = names.iter().map(|name| kind.named(Bytes::copy_from_slice(name))).collect();
-        if !topics.iter().all(|topic| topic.is_readable(|key| rights.read().contains(key))) {
+        if !topics.iter().all(|topic| self.may_subscribe(rights, topic)) {
             return Ok(Err(NO_PERMISSION));
         }
         // A server that lags must not deliver what was published before. Announcements of a new primary, for clients of
@@ -153,14 +169,14 @@ impl Connection<'_> {
             if !self.topics.names(message.topic.kind).contains(&message.topic.name) {
                 continue;
             }
-            if !rights
-                .as_ref()
-                .is_some_and(|rights| message.topic.is_readable(|key| rights.read().contains(key)))
-            {
+            let Some(rights) = rights.as_ref().filter(|rights| self.may_subscribe(rights, &message.topic))
+            else {
                 info!(address = %self.address, "closing a Redis connection: its user may not read what it is subscribed to");
                 return Ok(false);
+            };
+            if self.may_receive(rights, &message) {
+                self.put_message(&message, io).await?;
             }
-            self.put_message(&message, io).await?;
         }
         self.send(io).await.map(|()| true)
     }

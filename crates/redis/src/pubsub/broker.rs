@@ -1,14 +1,22 @@
 //! Passes the messages that this server applies to its subscribers.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 use bytes::Bytes;
 use raftmap::node::{MessageFeed, Node};
-use raftmap::state::Fed;
+use raftmap::state::internal::EVENTS_KEY;
+use raftmap::state::{Fed, MapName};
+use raftmap_redis_data::notification::{DatabaseSet, Demand};
+use raftmap_redis_data::source::{DATABASES, map_of_database};
 use raftmap_redis_data::topic::{Topic, TopicKind};
+use tokio::task::yield_now;
+use tokio::time::sleep;
 
 use super::counts::Counts;
 use super::queue::Queue;
+use super::recorded::{Recorded, View};
+use super::setting::Setting;
 use super::subscribers::Subscribers;
 
 /// The messages of this many writes of the largest size can wait for subscribers, but with ample memory at least so
@@ -17,12 +25,19 @@ const BACKLOG_WRITES: usize = 4;
 const BACKLOG_BYTES_MIN: usize = 256 << 20;
 /// Either queue takes at most this part of the server's memory, unless one write is larger.
 const MEMORY_DIVISOR: usize = 8;
+/// After a larger message with events, other tasks get a turn.
+const FEW_EVENTS_BYTES: usize = 256;
+/// How often the records are compared with this server's subscribers.
+const RECORDS_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The subscriptions of all connections of a port.
 pub(crate) struct Broker {
     subscribers: Mutex<Subscribers>,
     /// It runs while there are subscribers. A port for Sentinel clients has none.
     feed: Option<MessageFeed>,
+    recorded: Option<Recorded>,
+    /// The map of each database.
+    maps: [MapName; DATABASES],
     pub(crate) counts: Arc<Counts>,
 }
 
@@ -35,6 +50,10 @@ impl Broker {
         Self {
             subscribers: Mutex::new(Subscribers::new(bytes_max.min(share_bytes))),
             feed: node.map(|node| MessageFeed::new(node.clone(), share_bytes)),
+            recorded: node.cloned().map(Recorded::new),
+            maps: std::array::from_fn(|database| {
+                MapName::new(&map_of_database(database)).expect("the names of databases are valid")
+            }),
             counts: Arc::default(),
         }
     }
@@ -56,11 +75,7 @@ impl Broker {
         let mut subscribers = self.subscribers();
         let before = subscribers.count(topic);
         change(&mut subscribers);
-        match &self.feed {
-            Some(feed) if subscribers.topics().is_empty() => feed.stop(),
-            Some(feed) => feed.start(subscribers.need_keys()),
-            None => {}
-        }
+        self.adjust_feed(&subscribers);
         // Last, so that a subscriber gets each message for which it was counted.
         self.counts.replace(topic, before, subscribers.count(topic));
     }
@@ -85,16 +100,78 @@ impl Broker {
         TopicKind::ALL.map(|kind| self.subscribers().topics().of_kind(kind).len())
     }
 
+    /// The current value of `notify-keyspace-events`.
+    pub(crate) fn setting(&self) -> Setting {
+        self.view().map(|view| view.settings.latest()).unwrap_or_default()
+    }
+
+    fn view(&self) -> Option<Arc<View>> {
+        self.recorded.as_ref()?.view()
+    }
+
+    /// The events that commands must record now.
+    pub(crate) fn demand(&self) -> Demand {
+        let Some(view) = self.view() else { return Demand::default() };
+        let setting = view.settings.latest();
+        setting.demand(self.counts.databases(setting) | view.elsewhere)
+    }
+
+    /// Whether the writes to a database need a draft, which records their events.
+    pub(crate) fn wants_events(&self, database: usize) -> bool {
+        self.demand().databases.contains(database)
+    }
+
+    /// Lets the feed return what the subscribers need. Call this when the setting may have changed.
+    pub(crate) fn follow_setting(&self) {
+        self.adjust_feed(&self.subscribers());
+    }
+
+    fn adjust_feed(&self, subscribers: &Subscribers) {
+        let databases = subscribers.databases(self.setting());
+        match &self.feed {
+            Some(feed) if subscribers.topics().is_empty() => feed.stop(),
+            Some(feed) => feed.start(databases.iter().map(|database| self.maps[database].clone()).collect()),
+            None => {}
+        }
+    }
+
     /// Delivers messages as long as the server runs.
     pub(crate) async fn run(&self) {
-        let Some(feed) = &self.feed else { return };
+        if let Some((feed, recorded)) = self.feed.as_ref().zip(self.recorded.as_ref()) {
+            tokio::join!(self.deliver(feed), self.follow_records(recorded));
+        }
+    }
+
+    async fn deliver(&self, feed: &MessageFeed) {
         loop {
             match feed.next().await {
-                Fed::Changes(changes) => changes.iter().for_each(|change| self.subscribers().deliver(change)),
+                Fed::Changes(changes) => {
+                    let view = self.view().unwrap_or_default();
+                    for (map, change) in changes {
+                        let Some(database) = self.maps.iter().position(|it| *it == map) else { continue };
+                        self.subscribers().deliver(database, &change, view.settings.at(change.revision.0));
+                        if change.record.key == EVENTS_KEY && change.record.value.len() > FEW_EVENTS_BYTES {
+                            yield_now().await;
+                        }
+                    }
+                }
                 Fed::Gap => self.subscribers().lose(|_| true),
-                Fed::GapInKeys => self.subscribers().lose(Topic::is_keyspace_notification),
+                Fed::GapInKeys => {
+                    let setting = self.setting();
+                    self.subscribers()
+                        .lose(|topic| setting.reaches(topic) && !DatabaseSet::of_topic(topic).is_empty());
+                }
             }
-            tokio::task::yield_now().await;
+            yield_now().await;
+        }
+    }
+
+    async fn follow_records(&self, recorded: &Recorded) {
+        loop {
+            sleep(RECORDS_INTERVAL).await;
+            self.follow_setting();
+            let databases = self.subscribers().databases(self.setting());
+            recorded.correct_own(databases).await;
         }
     }
 }

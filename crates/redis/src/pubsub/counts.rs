@@ -6,8 +6,10 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use raftmap_redis_data::notification::DatabaseSet;
 use raftmap_redis_data::topic::{Audience, Topic, TopicKind};
 
+use super::setting::Setting;
 use super::topic_map::TopicMap;
 
 #[derive(Default)]
@@ -30,6 +32,11 @@ impl Counts {
 
     pub(super) fn subscribers(&self, topic: &Topic) -> usize {
         self.topics().get(topic).copied().unwrap_or(0)
+    }
+
+    /// The databases whose keyspace notifications have subscribers.
+    pub(super) fn databases(&self, setting: Setting) -> DatabaseSet {
+        self.topics().coverage().databases(setting)
     }
 
     pub(super) fn patterns(&self) -> usize {

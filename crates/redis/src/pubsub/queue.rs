@@ -20,6 +20,8 @@ pub(crate) struct Message {
     pub(crate) topic: Topic,
     pub(crate) channel: Bytes,
     pub(crate) payload: Bytes,
+    /// The database, if it is a keyspace notification.
+    pub(crate) database: Option<usize>,
     backlog_bytes: Arc<AtomicUsize>,
 }
 
@@ -122,11 +124,12 @@ impl Backlog {
     pub(super) fn send<'a>(
         &mut self,
         topic: &Topic,
-        (channel, payload): (&Bytes, &Bytes),
+        (channel, payload, database): (&Bytes, &Bytes, Option<usize>),
         queues: impl Iterator<Item = (&'a u64, &'a Arc<Queue>)>,
     ) {
         let (topic, channel, payload) = (topic.clone(), channel.clone(), payload.clone());
-        let message = Arc::new(Message { topic, channel, payload, backlog_bytes: Arc::clone(&self.bytes) });
+        let message =
+            Arc::new(Message { topic, channel, payload, database, backlog_bytes: Arc::clone(&self.bytes) });
         self.bytes.fetch_add(message.bytes(), Ordering::Relaxed);
         for (connection, queue) in queues {
             if queue.push(&message) > QUEUE_BYTES {
@@ -154,7 +157,8 @@ mod tests {
         let (topic, payload) = (TopicKind::Channel.named("a".into()), Bytes::from(vec![0; 1 << 20]));
         let (mut backlog, [stalled, one, other]) = (Backlog::new(200 << 20), <[Arc<Queue>; 3]>::default());
         let mut send = |count, queues: &[(&u64, &Arc<Queue>)]| {
-            (0..count).for_each(|_| backlog.send(&topic, (&topic.name, &payload), queues.iter().copied()));
+            (0..count)
+                .for_each(|_| backlog.send(&topic, (&topic.name, &payload, None), queues.iter().copied()));
         };
         send(140, &[(&1, &stalled)]);
         send(50, &[(&2, &one), (&3, &other)]);

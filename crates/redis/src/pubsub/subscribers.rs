@@ -4,15 +4,14 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::state::{ChangeCause, MapChange};
-use raftmap_redis_data::timers::is_timer;
+use raftmap::state::internal::{EVENTS_KEY, is_import_key, is_timer};
+use raftmap::state::{ChangeCause, MapChange, Record};
+use raftmap_redis_data::notification::{DatabaseSet, Events, Flags, keyevent_channel, keyspace_channel};
 use raftmap_redis_data::topic::{PRIMARY_CHANNEL, Topic, TopicKind};
 
 use super::queue::{Backlog, Queue};
+use super::setting::Setting;
 use super::topic_map::TopicMap;
-
-const KEYSPACE_CHANNEL: &[u8] = b"__keyspace@0__:";
-const KEYEVENT_CHANNEL: &[u8] = b"__keyevent@0__:";
 
 pub(super) struct Subscriber {
     /// Only messages after this revision are delivered.
@@ -25,15 +24,13 @@ pub(super) struct Subscribers {
     topics: TopicMap<HashMap<u64, Subscriber>>,
     /// The subscribers of the channel for new primaries, to which no client can publish.
     of_primary: BTreeMap<u64, Arc<Queue>>,
-    /// The number of subscriptions to keyspace notifications.
-    of_keys: usize,
     backlog: Backlog,
 }
 
 impl Subscribers {
     pub(super) fn new(backlog_bytes_max: usize) -> Self {
         let backlog = Backlog::new(backlog_bytes_max);
-        Self { topics: TopicMap::default(), of_primary: BTreeMap::new(), of_keys: 0, backlog }
+        Self { topics: TopicMap::default(), of_primary: BTreeMap::new(), backlog }
     }
 
     pub(super) fn topics(&self) -> &TopicMap<HashMap<u64, Subscriber>> {
@@ -44,16 +41,17 @@ impl Subscribers {
         self.topics.get(topic).map_or(0, HashMap::len)
     }
 
-    pub(super) fn need_keys(&self) -> bool {
-        self.of_keys > 0
+    /// The databases whose keyspace notifications have subscribers.
+    pub(super) fn databases(&self, setting: Setting) -> DatabaseSet {
+        self.topics.coverage().databases(setting)
     }
 
     /// Adds a subscription that the connection does not have.
     pub(super) fn add(&mut self, topic: &Topic, connection: u64, since: u64, queue: Arc<Queue>) {
         if topic.is_primary_channel() {
             self.of_primary.insert(connection, queue);
-        } else if self.topics.entry(topic).insert(connection, Subscriber { since, queue }).is_none() {
-            self.of_keys += usize::from(topic.is_keyspace_notification());
+        } else {
+            self.topics.entry(topic).insert(connection, Subscriber { since, queue });
         }
     }
 
@@ -63,8 +61,7 @@ impl Subscribers {
             return;
         }
         let subscribers = self.topics.entry(topic);
-        self.of_keys -=
-            usize::from(subscribers.remove(&connection).is_some() && topic.is_keyspace_notification());
+        subscribers.remove(&connection);
         if subscribers.is_empty() {
             self.topics.remove(topic);
         }
@@ -72,44 +69,65 @@ impl Subscribers {
 
     pub(super) fn announce_primary(&mut self, payload: &Bytes) {
         let channel = TopicKind::Channel.named(Bytes::from_static(PRIMARY_CHANNEL));
-        self.backlog.send(&channel, (&channel.name, payload), self.of_primary.iter());
-        self.send(&channel, payload, u64::MAX, |_| true);
+        self.backlog.send(&channel, (&channel.name, payload, None), self.of_primary.iter());
+        self.send(&channel, (payload, None), u64::MAX, |_| true);
     }
 
-    /// Queues a published message, or the keyspace notifications of a changed key.
-    pub(super) fn deliver(&mut self, change: &MapChange) {
-        let (key, revision) = (&change.record.key, change.revision.0);
-        let event = Bytes::from(match change.cause {
-            ChangeCause::Published => {
-                return self.send(&Topic::of_key(key), &change.record.value, revision, |_| true);
+    /// Queues a published message, or the keyspace notifications of a change in this database. `setting` is that of its
+    /// revision.
+    pub(super) fn deliver(&mut self, database: usize, change: &MapChange, setting: Setting) {
+        let (Record { key, value, .. }, revision) = (&change.record, change.revision.0);
+        if change.cause != ChangeCause::Published {
+            let event = setting.event_of(database, change).filter(|_| !is_timer(key) && !is_import_key(key));
+            if let Some(event) = event {
+                // A copy, since the key shares its memory with the value.
+                let event = (event.into(), Bytes::copy_from_slice(key));
+                self.notify((database, setting.flags()), &event, revision, setting);
             }
-            _ if is_timer(key) || raftmap::state::internal::is_import_key(key) => return,
-            ChangeCause::Put => "set",
-            ChangeCause::Extended => "expire",
-            ChangeCause::Deleted => "del",
-            ChangeCause::Expired => "expired",
-        });
-        // A copy, since the key shares its memory with the value.
-        let key = Bytes::copy_from_slice(key);
-        for (prefix, name, payload) in [(KEYSPACE_CHANNEL, &key, &event), (KEYEVENT_CHANNEL, &event, &key)] {
-            let channel = TopicKind::Channel.named([prefix, &name[..]].concat().into());
-            self.send(&channel, payload, revision, Topic::is_keyspace_notification);
+        } else if key != EVENTS_KEY {
+            self.send(&Topic::of_key(key), (value, None), revision, |_| true);
+        } else if let Some(events) = Events::decode(value.clone()) {
+            let origin = (events.database, events.flags);
+            if self.databases(setting).contains(events.database) {
+                events.for_each(|event| self.notify(origin, &event, revision, setting));
+            }
         }
     }
 
-    fn send(&mut self, channel: &Topic, payload: &Bytes, revision: u64, is_for: fn(&Topic) -> bool) {
+    fn notify(
+        &mut self,
+        (database, flags): (usize, Flags),
+        (event, key): &(Bytes, Bytes),
+        revision: u64,
+        setting: Setting,
+    ) {
+        let of_key = flags.has_keyspace_channels().then(|| (keyspace_channel(database, key), event));
+        let of_event = flags.has_keyevent_channels().then(|| (keyevent_channel(database, event), key));
+        for (channel, payload) in of_key.into_iter().chain(of_event) {
+            let channel = TopicKind::Channel.named(channel);
+            self.send(&channel, (payload, Some(database)), revision, |topic| setting.reaches(topic));
+        }
+    }
+
+    fn send(
+        &mut self,
+        channel: &Topic,
+        (payload, database): (&Bytes, Option<usize>),
+        revision: u64,
+        is_for: impl Fn(&Topic) -> bool,
+    ) {
         for (topic, subscribers) in self.topics.matching(channel).filter(|(topic, _)| is_for(topic)) {
             let due = subscribers.iter().filter(|(_, subscriber)| subscriber.since < revision);
             self.backlog.send(
                 topic,
-                (&channel.name, payload),
+                (&channel.name, payload, database),
                 due.map(|(id, subscriber)| (id, &subscriber.queue)),
             );
         }
     }
 
     /// Records that this server has missed messages of some topics.
-    pub(super) fn lose(&self, is_affected: fn(&Topic) -> bool) {
+    pub(super) fn lose(&self, is_affected: impl Fn(&Topic) -> bool) {
         let topics = self.topics.iter().filter(|(topic, _)| is_affected(topic));
         topics.flat_map(|(_, all)| all.values()).for_each(|subscriber| subscriber.queue.lose());
     }
@@ -117,7 +135,6 @@ impl Subscribers {
 
 #[cfg(test)]
 mod tests {
-    use raftmap::state::Record;
     use raftmap_raft::LogIndex;
 
     use super::TopicKind::{Channel, Pattern};
@@ -147,7 +164,9 @@ mod tests {
     #[test]
     fn a_subscriber_gets_no_message_from_before_its_subscription() {
         let (mut subscribers, queues) = subscribed([(Channel, "a"), (Channel, "b")]);
-        (9..13).for_each(|revision| subscribers.deliver(&change(revision, ChangeCause::Published, "a")));
+        (9..13).for_each(|revision| {
+            subscribers.deliver(0, &change(revision, ChangeCause::Published, "a"), Setting::Initial)
+        });
         assert_eq!(queues.map(payloads), ["11 12", ""]);
     }
 
@@ -161,15 +180,18 @@ mod tests {
     }
 
     #[test]
-    fn keyspace_notifications_require_their_prefix_and_leave_out_timers() {
+    fn only_a_setting_brings_keyspace_notifications_to_wildcards_and_none_shows_timers() {
         let (mut subscribers, queues) = subscribed([(Pattern, "*"), (Pattern, "__key*")]);
-        subscribers.deliver(&change(11, ChangeCause::Put, "a"));
-        subscribers.deliver(&change(12, ChangeCause::Put, raftmap_redis_data::timers::new_receipt(0)));
-        assert_eq!(queues.clone().map(payloads), ["", "set a"]);
-        subscribers.lose(Topic::is_keyspace_notification);
-        assert_eq!(queues.map(|queue| queue.has_gap()), [false, true]);
-        assert!(subscribers.need_keys());
+        for (setting, expected) in
+            [(Setting::Initial, ["", "set a"]), (Setting::Set(Flags::parse(b"EA").unwrap()), ["a", "a"])]
+        {
+            for key in ["a".into(), raftmap_redis_data::timers::new_receipt(0)] {
+                subscribers.deliver(0, &change(11, ChangeCause::Put, key), setting);
+            }
+            assert_eq!(queues.clone().map(payloads), expected);
+        }
+        assert_eq!(subscribers.databases(Setting::Initial), DatabaseSet(u16::MAX));
         subscribers.remove(&Pattern.named("__key*".into()), 2);
-        assert!(!subscribers.need_keys());
+        assert!(subscribers.databases(Setting::Initial).is_empty());
     }
 }

@@ -6,11 +6,14 @@ use bytes::Bytes;
 use raftmap_redis_data::glob::{matches, prefix};
 use raftmap_redis_data::topic::{Topic, TopicKind};
 
+use super::coverage::Coverage;
+
 #[derive(Default)]
 pub(super) struct TopicMap<V> {
     by_kind: [HashMap<Topic, V>; 3],
     /// The patterns, by the length of their literal prefix and then by that prefix.
     patterns: BTreeMap<usize, HashMap<Bytes, HashSet<Topic>>>,
+    coverage: Coverage,
 }
 
 impl<V: Default> TopicMap<V> {
@@ -20,6 +23,10 @@ impl<V: Default> TopicMap<V> {
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Topic, &V)> {
         self.by_kind.iter().flatten()
+    }
+
+    pub(super) fn coverage(&self) -> &Coverage {
+        &self.coverage
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -33,6 +40,7 @@ impl<V: Default> TopicMap<V> {
     /// The value of a topic, which is added if it is missing.
     pub(super) fn entry(&mut self, topic: &Topic) -> &mut V {
         self.by_kind[topic.kind as usize].entry(topic.clone()).or_insert_with(|| {
+            self.coverage.add(topic);
             if topic.kind == TopicKind::Pattern {
                 let prefix = Bytes::copy_from_slice(prefix(&topic.name));
                 self.patterns
@@ -47,7 +55,9 @@ impl<V: Default> TopicMap<V> {
     }
 
     pub(super) fn remove(&mut self, topic: &Topic) {
-        self.by_kind[topic.kind as usize].remove(topic);
+        if self.by_kind[topic.kind as usize].remove(topic).is_some() {
+            self.coverage.remove(topic);
+        }
         let prefix = prefix(&topic.name);
         let Some(by_prefix) = self.patterns.get_mut(&prefix.len()) else { return };
         if by_prefix.get_mut(prefix).is_some_and(|patterns| patterns.remove(topic) && patterns.is_empty()) {

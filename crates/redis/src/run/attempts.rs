@@ -286,7 +286,11 @@ impl<'a> Run<'a> {
 
     fn shortcut(&self) -> Option<Shortcut<'a>> {
         match self.units {
-            all if self.writes() && self.may_be_direct && all.iter().all(|unit| self.is_direct(unit)) => {
+            all if self.writes()
+                && self.may_be_direct
+                && all.iter().all(|unit| self.is_direct(unit))
+                && !self.runner.server.broker.wants_events(self.map.database) =>
+            {
                 Some(Shortcut::Direct)
             }
             [unit] if self.conflicts > 0 && self.map.takes_large_writes() => {
@@ -472,6 +476,7 @@ impl<'a> Run<'a> {
             .map
             .draft(snapshot)
             .with_subscribers(Arc::clone(&self.runner.server.broker.counts) as _)
+            .with_notifications(self.runner.server.broker.demand())
             .with_size_max(self.size)
             .with_whole_hashes(self.refused_rows.is_some());
         match (self.lane, self.reservation) {

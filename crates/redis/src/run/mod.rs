@@ -129,7 +129,7 @@ async fn run_once(
                 receiver,
             )
         };
-        if units.iter().all(|unit| unit.is_direct()) {
+        if units.iter().all(|unit| unit.is_direct()) && !runner.server.broker.wants_events(database) {
             // They never conflict themselves, but would make a lane that uses their keys starve.
             lanes.find(keys()).map(|lane| {
                 let (job, results) = job();

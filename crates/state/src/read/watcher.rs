@@ -9,7 +9,7 @@ use raftmap_raft::LogIndex;
 use super::reader::Reader;
 use crate::engine::Engine;
 use crate::error::StateError;
-use crate::internal::{is_import_key, is_timer};
+use crate::internal::{EVENTS_KEY, is_import_key, is_timer};
 use crate::model::key_change::ChangeKind;
 use crate::model::key_range::{KeyRange, contains, merged};
 use crate::model::map_name::MapName;
@@ -265,7 +265,7 @@ impl Watcher {
     fn wants(&self, change: &Change) -> bool {
         let Some(key) = change.key_in(&self.map) else { return false };
         let is_wanted = match (change.kind, &self.sent) {
-            (ChangeKind::Published, _) => self.messages,
+            (ChangeKind::Published, _) => self.messages && key != EVENTS_KEY,
             _ if is_timer(key) || is_import_key(key) => false,
             (_, Sent::Below(end)) => key < &end[..],
             (_, Sent::All) => true,

@@ -1,4 +1,4 @@
-//! A queue of the messages that are published in the default map.
+//! A queue of the messages that are published in the default map, and of the changed keys of some maps.
 //!
 //! A watcher that misses changes can read the records again, but a message is stored nowhere. So a feed keeps the
 //! batches that it needs until they are read, even if the change log has dropped them.
@@ -11,6 +11,7 @@ use raftmap_raft::LogIndex;
 use super::changed_keys::ChangedKeys;
 use super::changes::{Batch, Change, Listener};
 use super::page::{Draft, MapChange};
+use crate::internal::EVENTS_KEY;
 use crate::model::key_change::ChangeKind;
 use crate::model::map_name::MapName;
 
@@ -20,15 +21,17 @@ const STEP_CHANGES: usize = 256;
 /// What a [`Feed`] returns.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Fed {
-    /// The next changes, in the order of the log. There may be none. Only messages are sure to have their values.
-    Changes(Vec<MapChange>),
+    /// The next changes with their maps, in the order of the log. There may be none. Only messages are sure to have their
+    /// whole values.
+    Changes(Vec<(MapName, MapChange)>),
     /// Some changes are lost.
     Gap,
     /// Some changes of keys are lost, but no message.
     GapInKeys,
 }
 
-/// The messages of the default map, and optionally the changes of its keys. It has one reader.
+/// The messages of the default map, and the changed keys of some maps. It leaves out the keys that an entry has set or
+/// deleted if that has a message with [events](EVENTS_KEY). It has one reader.
 pub struct Feed {
     queue: Mutex<Queue>,
     bytes_max: usize,
@@ -37,24 +40,38 @@ pub struct Feed {
 
 #[derive(Default)]
 struct Queue {
-    with_keys: bool,
+    /// The maps whose keys it returns.
+    maps: Arc<[MapName]>,
     /// The batches with their sizes.
     batches: VecDeque<(Batch, usize)>,
     bytes: usize,
     /// How many changes of the first batch were read.
     read: usize,
+    /// The last entry that was read, and whether it has events.
+    last_entry: (LogIndex, bool),
     applied: LogIndex,
     has_gap: bool,
     has_gap_in_keys: bool,
 }
 
-fn is_wanted(change: &Change, with_keys: bool) -> bool {
-    let is_of_kind = match change.kind {
-        ChangeKind::Published => true,
-        ChangeKind::Set | ChangeKind::Deleted | ChangeKind::Expired => with_keys,
-        ChangeKind::MapDropped => false,
-    };
-    is_of_kind && change.key_in(&MapName::default()).is_some()
+/// The map of a change, if the feed returns it.
+fn wanted_in(change: &Change, maps: &[MapName]) -> Option<MapName> {
+    let has = |map: &MapName| change.key_in(map).is_some();
+    match change.kind {
+        ChangeKind::Published => Some(MapName::default()).filter(has),
+        ChangeKind::Set | ChangeKind::Deleted | ChangeKind::Expired => {
+            maps.iter().find(|map| has(map)).cloned()
+        }
+        ChangeKind::MapDropped => None,
+    }
+}
+
+/// Whether an entry of a batch has a message with events. Messages are its last changes.
+fn has_events(batch: &[Change], index: LogIndex) -> bool {
+    let end = batch.partition_point(|change| change.at.index <= index);
+    let is_message = |change: &&Change| change.at.index == index && change.kind == ChangeKind::Published;
+    let mut messages = batch[..end].iter().rev().take_while(is_message);
+    messages.any(|message| message.key_in(&MapName::default()) == Some(EVENTS_KEY))
 }
 
 impl Feed {
@@ -70,9 +87,9 @@ impl Feed {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Sets whether it also returns the changes of keys.
-    pub fn set_with_keys(&self, with_keys: bool) {
-        self.queue().with_keys = with_keys;
+    /// Sets the maps whose changed keys it returns.
+    pub fn set_maps(&self, maps: Arc<[MapName]>) {
+        self.queue().maps = maps;
     }
 
     /// Reads one step. `None`: everything that is applied was read.
@@ -88,7 +105,8 @@ impl Feed {
         if batch.last()?.at.index > queue.applied {
             return None;
         }
-        let (step, with_keys) = (queue.read..batch.len().min(queue.read + STEP_CHANGES), queue.with_keys);
+        let step = queue.read..batch.len().min(queue.read + STEP_CHANGES);
+        let (maps, mut entry) = (Arc::clone(&queue.maps), queue.last_entry);
         queue.read = step.end;
         if step.end == batch.len() {
             queue.batches.pop_front();
@@ -96,21 +114,35 @@ impl Feed {
             queue.read = 0;
         }
         drop(queue);
-        let mut page = Draft::new(false, u64::MAX);
-        let mut wanted = batch[step].iter().filter(|change| is_wanted(change, with_keys));
-        let is_complete = wanted.all(|change| page.push_change(change).is_ok());
-        Some(if is_complete { Fed::Changes(page.changes) } else { Fed::Gap })
+        let (mut page, mut of_changes) = (Draft::new(false, u64::MAX), Vec::new());
+        for change in &batch[step] {
+            let Some(map) = wanted_in(change, &maps) else { continue };
+            if matches!(change.kind, ChangeKind::Set | ChangeKind::Deleted) {
+                if entry.0 != change.at.index {
+                    entry = (change.at.index, has_events(&batch, change.at.index));
+                }
+                if entry.1 {
+                    continue;
+                }
+            }
+            if page.push_change(change).is_err() {
+                return Some(Fed::Gap);
+            }
+            of_changes.push(map);
+        }
+        self.queue().last_entry = entry;
+        Some(Fed::Changes(of_changes.into_iter().zip(page.changes).collect()))
     }
 }
 
 impl Listener for Feed {
     fn add(&self, batch: &Batch, bytes: usize) {
         let mut queue = self.queue();
-        if !batch.iter().any(|change| is_wanted(change, queue.with_keys)) {
+        if !batch.iter().any(|change| wanted_in(change, &queue.maps).is_some()) {
             return;
         }
         if queue.bytes - queue.batches.front().map_or(0, |(_, bytes)| *bytes) > self.bytes_max {
-            *queue = Queue { with_keys: queue.with_keys, has_gap: true, ..Queue::default() };
+            *queue = Queue { maps: Arc::clone(&queue.maps), has_gap: true, ..Queue::default() };
         }
         queue.batches.push_back((Arc::clone(batch), bytes));
         queue.bytes += bytes;
@@ -125,12 +157,12 @@ impl Listener for Feed {
     }
 
     fn takes_keys(&self, bytes: usize) -> bool {
-        self.queue().with_keys && bytes <= self.bytes_max
+        !self.queue().maps.is_empty() && bytes <= self.bytes_max
     }
 
     fn skip_keys(&self) {
         let mut queue = self.queue();
-        queue.has_gap_in_keys |= queue.with_keys;
+        queue.has_gap_in_keys |= !queue.maps.is_empty();
     }
 }
 
@@ -158,7 +190,7 @@ mod tests {
     /// The revisions of the waiting changes, with 0 for a gap.
     fn take_all(feed: &Feed) -> Vec<u64> {
         let revisions = |fed| match fed {
-            Fed::Changes(changes) => changes.iter().map(|change| change.revision.0).collect(),
+            Fed::Changes(changes) => changes.iter().map(|(_, change)| change.revision.0).collect(),
             Fed::Gap | Fed::GapInKeys => vec![0],
         };
         std::iter::from_fn(|| feed.take()).flat_map(revisions).collect()
@@ -180,7 +212,7 @@ mod tests {
         log.applied_to(at(7), None);
         assert_eq!(take_all(&feed), [0, 7]);
 
-        feed.set_with_keys(true);
+        feed.set_maps([MapName::default()].into());
         log.add(entry(8, 0));
         log.applied_to(at(8), None);
         assert_eq!(take_all(&feed), [8; 1000]);

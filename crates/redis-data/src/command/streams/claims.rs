@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::groups::{change_group, check_name, delivered_max, find};
+use super::groups::{change_as_consumer, check_name, delivered_max, find};
 use super::ids;
 use crate::collection::{Group, Pending, Stream, StreamId};
 use crate::command::definition::Outcome;
@@ -113,7 +113,7 @@ pub(in crate::command) fn claim(draft: &mut Draft, words: &[Bytes]) -> Outcome {
             _ => return Err(unknown()),
         }
     }
-    change_group(draft, &words[0], &words[1], |stream, group| {
+    change_as_consumer(draft, &words[0], &words[1], |stream, group| {
         group.last_id = group.last_id.max(last_id);
         stream.see_consumer(group, claim.consumer, now_ms, None);
         for id in ids {
@@ -144,7 +144,7 @@ pub(in crate::command) fn claim_idle(draft: &mut Draft, words: &[Bytes]) -> Outc
     let attempts = count * ATTEMPTS_PER_CLAIM;
     let pending = stream.pending_range(&group, None, start..=StreamId::MAX, false);
     let ids: Vec<_> = pending.take(attempts + 1).map(|pending| pending.id).collect();
-    change_group(draft, &words[0], &words[1], |stream, group| {
+    change_as_consumer(draft, &words[0], &words[1], |stream, group| {
         stream.see_consumer(group, claim.consumer, claim.now_ms, None);
         let mut tried = 0;
         while tried < attempts.min(ids.len())

@@ -9,6 +9,7 @@ use crate::command::collections::collect_replies;
 use crate::command::definition::Outcome;
 use crate::command::words::{is, number, wrong_number};
 use crate::draft::Draft;
+use crate::notification::Class;
 use crate::refusal::{NO_SUCH_KEY, Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
 
@@ -139,17 +140,25 @@ pub(in crate::command) fn add(draft: &mut Draft, words: &[Bytes]) -> Outcome {
         return Ok(Reply::Null);
     }
     draft.limits().check_value(fields.iter().map(|word| LENGTH_BYTES + word.len()).sum())?;
-    draft.change_stream(&words[0], |stream| {
+    let (id, trimmed) = draft.change_stream(&words[0], |stream| {
         let id = id.after(stream.head().last_id, now_ms)?;
         stream.add(id, fields);
-        options.trim(stream);
-        Ok(ids::reply(id))
-    })
+        Ok((id, options.trim(stream)))
+    })?;
+    draft.notify(Class::Stream, "xadd", &words[0]);
+    if trimmed > 0 {
+        draft.notify(Class::Stream, "xtrim", &words[0]);
+    }
+    Ok(ids::reply(id))
 }
 
 pub(in crate::command) fn trim(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let (options, _) = Options::parse(&words[1..], false)?;
-    draft.change_stream(&words[0], |stream| Ok(Reply::count(options.trim(stream))))
+    let trimmed = draft.change_stream(&words[0], |stream| Ok(options.trim(stream)))?;
+    if trimmed > 0 {
+        draft.notify(Class::Stream, "xtrim", &words[0]);
+    }
+    Ok(Reply::count(trimmed))
 }
 
 pub(in crate::command) fn len(draft: &mut Draft, words: &[Bytes]) -> Outcome {
@@ -163,9 +172,13 @@ pub(in crate::command) fn delete(draft: &mut Draft, words: &[Bytes]) -> Outcome 
     let mut ids = words[1..].iter().map(|id| ids::exact(id)).collect::<Result<Vec<_>, _>>()?;
     // Deleting the first entry searches the next one.
     ids.sort_unstable();
-    draft.change_stream(&words[0], |stream| {
-        Ok(Reply::count(ids.into_iter().rev().filter(|id| stream.delete(*id)).count()))
-    })
+    let deleted = draft.change_stream(&words[0], |stream| {
+        Ok(ids.into_iter().rev().filter(|id| stream.delete(*id)).count())
+    })?;
+    if deleted > 0 {
+        draft.notify(Class::Stream, "xdel", &words[0]);
+    }
+    Ok(Reply::count(deleted))
 }
 
 pub(in crate::command) fn range(draft: &mut Draft, words: &[Bytes], reverse: bool) -> Outcome {
@@ -216,7 +229,7 @@ pub(in crate::command) fn set_id(draft: &mut Draft, words: &[Bytes]) -> Outcome 
         return refused("ERR The entries_added specified in XSETID is smaller than the target stream length");
     }
     let deleted = if deleted == 0 { head.max_deleted_id } else { deleted };
-    draft
-        .change_stream(&words[0], |stream| stream.set_ids(id, deleted, added.unwrap_or(head.added)))
-        .map(|()| OK)
+    draft.change_stream(&words[0], |stream| stream.set_ids(id, deleted, added.unwrap_or(head.added)))?;
+    draft.notify(Class::Stream, "xsetid", &words[0]);
+    Ok(OK)
 }

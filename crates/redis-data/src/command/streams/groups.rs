@@ -10,6 +10,7 @@ use crate::command::help::help;
 use crate::command::words::{is, number, shown, unknown_subcommand, wrong_number};
 use crate::draft::Draft;
 use crate::limits::ReplyLimit;
+use crate::notification::Class;
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
 
@@ -18,6 +19,8 @@ const DELIVERED_MAX: usize = 10_000;
 /// They are fewer if their rows would take more space than this. Each entry has two, with the name of the consumer.
 const ROWS_BYTES_MAX: usize = 2 << 20;
 const ROW_BYTES: usize = 48;
+
+const CONSUMER_CREATED: &str = "xgroup-createconsumer";
 
 /// How many entries one command may give to a consumer.
 pub(super) fn delivered_max(consumer: &[u8]) -> usize {
@@ -65,20 +68,37 @@ pub(super) fn change_group<T>(
     })
 }
 
+/// Like [`change_group`], for a command that creates its consumer if that is missing.
+pub(super) fn change_as_consumer<T>(
+    draft: &mut Draft,
+    key: &Bytes,
+    name: &Bytes,
+    change: impl FnOnce(&mut Stream, &mut Group) -> Result<T, Refusal>,
+) -> Result<T, Refusal> {
+    let (result, has_created) = change_group(draft, key, name, |stream, group| {
+        let consumers = group.consumers;
+        Ok((change(stream, group)?, group.consumers > consumers))
+    })?;
+    if has_created {
+        draft.notify(Class::Stream, CONSUMER_CREATED, key);
+    }
+    Ok(result)
+}
+
 /// `XGROUP`.
 pub(in crate::command) fn manage(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     if let Some(help) = help("xgroup", words) {
         return Ok(help);
     }
     let all = [
-        ("create", 4..=usize::MAX),
-        ("setid", 4..=usize::MAX),
-        ("destroy", 3..=3),
-        ("createconsumer", 4..=4),
-        ("delconsumer", 4..=4),
+        ("create", 4..=usize::MAX, "xgroup-create"),
+        ("setid", 4..=usize::MAX, "xgroup-setid"),
+        ("destroy", 3..=3, "xgroup-destroy"),
+        ("createconsumer", 4..=4, CONSUMER_CREATED),
+        ("delconsumer", 4..=4, "xgroup-delconsumer"),
     ];
-    let found = all.into_iter().find(|(name, _)| is(&words[0], name));
-    let (action, lengths) = found.ok_or_else(|| unknown_subcommand("XGROUP", &words[0]))?;
+    let found = all.into_iter().find(|(name, ..)| is(&words[0], name));
+    let (action, lengths, event) = found.ok_or_else(|| unknown_subcommand("XGROUP", &words[0]))?;
     if !lengths.contains(&words.len()) {
         return Err(wrong_number(&format!("xgroup|{action}")));
     }
@@ -95,7 +115,7 @@ pub(in crate::command) fn manage(draft: &mut Draft, words: &[Bytes]) -> Outcome 
         }
     };
     let id = |parse: fn(&[u8]) -> _| if words[3] == "$" { Ok(last_id) } else { parse(&words[3]) };
-    match action {
+    let reply = match action {
         "create" => draft.change_stream(key, |stream| {
             let id = check_name(name).and(id(ids::exact))?;
             if stream.group(name).is_some() {
@@ -116,8 +136,12 @@ pub(in crate::command) fn manage(draft: &mut Draft, words: &[Bytes]) -> Outcome 
             is_new.then(|| stream.see_consumer(group, &words[3], now_ms, None));
             Ok(Reply::bool(is_new))
         }),
-        _ => delete_consumer(draft, key, name, &words[3]),
+        _ => return delete_consumer(draft, key, name, &words[3], event),
+    }?;
+    if reply != Reply::bool(false) {
+        draft.notify(Class::Stream, event, key);
     }
+    Ok(reply)
 }
 
 /// Parses `MKSTREAM` and `ENTRIESREAD`.
@@ -151,14 +175,22 @@ fn parse_options(words: &[Bytes], creates: bool) -> Result<(bool, Option<u64>), 
     }
 }
 
-fn delete_consumer(draft: &mut Draft, key: &Bytes, name: &Bytes, consumer: &Bytes) -> Outcome {
+fn delete_consumer(
+    draft: &mut Draft,
+    key: &Bytes,
+    name: &Bytes,
+    consumer: &Bytes,
+    event: &'static str,
+) -> Outcome {
     let found = change_group(draft, key, name, |stream, group| Ok(stream.consumer(group, consumer)))?;
     let Some(found) = found else { return Ok(Reply::Integer(0)) };
     let forms = draft.forms(Type::Stream);
     change_group(draft, key, name, |stream, group| {
         stream.delete_consumer(group, &found, forms);
-        Ok(Reply::count(found.pending))
-    })
+        Ok(())
+    })?;
+    draft.notify(Class::Stream, event, key);
+    Ok(Reply::count(found.pending))
 }
 
 pub(in crate::command) fn acknowledge(draft: &mut Draft, words: &[Bytes]) -> Outcome {

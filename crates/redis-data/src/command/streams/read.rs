@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::groups::{change_group, check_name, delivered_max};
+use super::groups::{change_as_consumer, check_name, delivered_max};
 use super::ids;
 use crate::collection::{Group, Pending, Stream, StreamId};
 use crate::command::definition::Outcome;
@@ -219,7 +219,7 @@ pub(in crate::command) fn read(draft: &mut Draft, words: &[Bytes], has_group: bo
                 let stream = draft.stream(key)?.zip(start);
                 stream.map(|(stream, start)| read.following(stream, start, &mut page).1).unwrap_or_default()
             }
-            Some((name, consumer)) => change_group(draft, key, name, |stream, group| {
+            Some((name, consumer)) => change_as_consumer(draft, key, name, |stream, group| {
                 Ok(match start {
                     None => read.deliver(stream, group, consumer, (now_ms, is_retry), &mut page),
                     Some(start) => read.repeat(stream, group, consumer, (start, now_ms), &mut page),

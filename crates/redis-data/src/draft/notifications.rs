@@ -1,0 +1,129 @@
+//! Records the events of commands, for [keyspace notifications](crate::notification).
+
+use bytes::Bytes;
+use raftmap_state::PublishEntry;
+use raftmap_state::internal::{EVENTS_KEY, is_timer};
+
+use super::Draft;
+use crate::memory::{memory_of_rows, meter};
+use crate::notification::{Class, Demand, EventWriter};
+
+#[derive(Default)]
+pub(super) struct Notifications {
+    demand: Demand,
+    /// Each with the number of messages that were published before its events.
+    recorded: Vec<(usize, EventWriter)>,
+    pub(super) bytes: usize,
+    /// A key that the running command has created. Its next event follows the event `new`.
+    created: Option<Bytes>,
+}
+
+impl Notifications {
+    /// For another draft of the same commands.
+    pub(super) fn to_empty(&self) -> Self {
+        Self { demand: self.demand, ..Self::default() }
+    }
+
+    /// All messages of a transaction: the published ones, and among them those with events. All belong in the default
+    /// map.
+    pub(super) fn among(
+        &mut self,
+        published: Vec<PublishEntry>,
+        database: usize,
+        has_changes: bool,
+    ) -> impl Iterator<Item = PublishEntry> + use<> {
+        // Without such a message, subscribers would take the changes for those of another port.
+        if has_changes && self.recorded.is_empty() && self.demand.databases.contains(database) {
+            self.recorded.push((0, EventWriter::new(database, self.demand.flags)));
+        }
+        let mut recorded = std::mem::take(&mut self.recorded).into_iter().peekable();
+        let mut published = published.into_iter().enumerate().peekable();
+        std::iter::from_fn(move || {
+            match recorded.next_if(|(before, _)| published.peek().is_none_or(|(nth, _)| before <= nth)) {
+                Some((_, events)) => Some(PublishEntry { key: EVENTS_KEY.into(), value: events.finish() }),
+                None => published.next().map(|(_, message)| message),
+            }
+        })
+    }
+}
+
+impl Draft {
+    pub fn with_notifications(mut self, demand: Demand) -> Self {
+        self.notifications.demand = demand;
+        self
+    }
+
+    fn notifies(&self, class: Class) -> bool {
+        let Demand { flags, databases } = self.notifications.demand;
+        databases.contains(self.database) && flags.has(class)
+    }
+
+    /// Records an event. Call this after the change, once nothing can fail.
+    pub(crate) fn notify(&mut self, class: Class, event: &'static str, key: &Bytes) {
+        if self.notifications.created.take_if(|created| created == key).is_some() {
+            self.record("new", key);
+        }
+        if self.notifies(class) {
+            self.record(event, key);
+        }
+    }
+
+    /// Like [`Self::notify`], for the removal of elements. If they were the last ones, the event `del` follows.
+    pub(crate) fn notify_removal(&mut self, class: Class, event: &'static str, key: &Bytes) {
+        self.notify(class, event, key);
+        self.notify_if_emptied(key);
+    }
+
+    /// Records the event `del` if a key that had elements is gone.
+    pub(crate) fn notify_if_emptied(&mut self, key: &Bytes) {
+        if self.notifies(Class::Generic) && !self.exists(key) {
+            self.record("del", key);
+        }
+    }
+
+    /// Deletes a key with the event `del`. Returns whether it existed.
+    pub(crate) fn delete_and_notify(&mut self, key: &Bytes) -> bool {
+        let existed = self.delete(key);
+        if existed {
+            self.notify(Class::Generic, "del", key);
+        }
+        existed
+    }
+
+    /// Records the event `new` at once, even if the key has replaced another one.
+    pub(crate) fn notify_created(&mut self, key: &Bytes) {
+        self.notifications.created = None;
+        self.notify(Class::New, "new", key);
+    }
+
+    /// Lets the event `new` precede the next one of this key.
+    pub(super) fn note_created(&mut self, key: &Bytes) {
+        if self.notifies(Class::New) {
+            self.notifications.created = Some(key.clone());
+        }
+    }
+
+    /// Call this before a key is set. Only for the event `new` does the draft depend on whether it existed.
+    pub(super) fn note_if_created(&mut self, key: &Bytes) {
+        if self.notifies(Class::New) && !self.exists(key) {
+            self.note_created(key);
+        }
+    }
+
+    fn record(&mut self, event: &'static str, key: &Bytes) {
+        if is_timer(key) {
+            return;
+        }
+        let (Notifications { demand, recorded, bytes, .. }, published) =
+            (&mut self.notifications, self.messages.len());
+        let mut events = match recorded.pop_if(|(before, events)| *before == published && !events.is_full()) {
+            Some((_, events)) => events,
+            None => EventWriter::new(self.database, demand.flags),
+        };
+        let added = events.add(event, key);
+        recorded.push((published, events));
+        *bytes += added;
+        self.tally.may_have_grown(added);
+        meter::add_change(memory_of_rows(0, added));
+    }
+}

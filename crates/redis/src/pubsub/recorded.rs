@@ -1,0 +1,88 @@
+//! What the replicated records say about keyspace notifications: the setting, and which databases have subscribers.
+//!
+//! The [counts](super::counts) tell of a subscriber at once, but only while two servers have a link. So each server also
+//! records the databases of its subscribers. Then they miss no events of a server that only reaches the leader.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use raftmap::ReadAndWrite;
+use raftmap::api::Call;
+use raftmap::node::Node;
+use raftmap::state::{Records, RecordsChange};
+use raftmap_redis_data::notification::{DatabaseSet, Flags};
+use tracing::debug;
+
+use super::setting::{History, Setting};
+
+/// The lowest level with messages of events.
+pub(crate) const LEVEL_OF_EVENTS: u8 = 19;
+
+const FLAGS_KEY: &[u8] = b"redis/notify-keyspace-events";
+/// The field of a member with its databases.
+const DATABASES_FIELD: &str = "redis subscribers";
+const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
+
+fn decode_bits(value: &Bytes) -> Option<u16> {
+    value.first_chunk().copied().map(u16::from_le_bytes)
+}
+
+/// The records at one revision, decoded.
+#[derive(Default)]
+pub(super) struct View {
+    records: Arc<Records>,
+    pub(super) settings: History,
+    /// The databases with subscribers at other servers.
+    pub(super) elsewhere: DatabaseSet,
+}
+
+pub(super) struct Recorded {
+    node: Node,
+    /// `None` while the feature level is too low. Reading that takes longer than the records, and it never falls.
+    last: Mutex<Option<Arc<View>>>,
+}
+
+impl Recorded {
+    pub(super) fn new(node: Node) -> Self {
+        Self { node, last: Mutex::default() }
+    }
+
+    /// `None` until all servers know the messages with events.
+    pub(super) fn view(&self) -> Option<Arc<View>> {
+        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        if last.is_none() && self.node.feature_level() < LEVEL_OF_EVENTS {
+            return None;
+        }
+        let (last, records) = (last.get_or_insert_default(), self.node.records());
+        if !Arc::ptr_eq(&last.records, &records) {
+            let (mut settings, own) = (last.settings.clone(), self.node.identity().node());
+            if let Some(bits) = records.get(FLAGS_KEY).and_then(decode_bits) {
+                settings.note(records.version(FLAGS_KEY).0, Setting::Set(Flags(bits)));
+            }
+            let others = records.of_members(DATABASES_FIELD).filter(|(id, _)| *id != own);
+            let bits = others.filter_map(|(_, value)| decode_bits(value)).fold(0, |all, bits| all | bits);
+            *last = Arc::new(View { records, settings, elsewhere: DatabaseSet(bits) });
+        }
+        Some(Arc::clone(last))
+    }
+
+    /// Records the databases with subscribers at this server, if they have changed.
+    pub(super) async fn correct_own(&self, databases: DatabaseSet) {
+        let Some(view) = self.view().filter(|_| *self.node.readiness().borrow()) else { return };
+        let key = Records::member_key(self.node.identity().node(), DATABASES_FIELD);
+        if view.records.get(&key).and_then(decode_bits).unwrap_or(0) == databases.0 {
+            return;
+        }
+        let mut change = RecordsChange::default();
+        change.if_unchanged(&view.records, key.clone());
+        match databases.is_empty() {
+            true => change.delete(key),
+            false => change.set(key, databases.0.to_le_bytes().to_vec()),
+        }
+        let call = Call { request_id: String::new(), deadline: Instant::now() + WRITE_TIMEOUT, trace: None };
+        if let Err(failure) = self.node.change_records(change, None, call).await {
+            debug!(reason = failure.reason, "cannot record the databases with subscribers yet");
+        }
+    }
+}
