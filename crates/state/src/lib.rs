@@ -94,7 +94,7 @@ pub use model::level::{
 #[doc(hidden)]
 pub use model::level::{
     LEVEL_OF_HEADS, LEVEL_OF_IDENTITY, LEVEL_OF_LARGE_WRITES, LEVEL_OF_OUTAGES, LEVEL_OF_PEER_VARIANTS,
-    LEVEL_OF_PREDECESSORS, LEVEL_OF_ROW_COPIES, LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES,
+    LEVEL_OF_PREDECESSORS, LEVEL_OF_ROW_COPIES, LEVEL_OF_TURNS, LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES,
 };
 pub use model::map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};
 pub use model::record::Record;
@@ -107,7 +107,9 @@ pub use model::request::{
 pub use model::time_offset::TimeOffset;
 pub use model::trace::TraceContext;
 #[doc(hidden)]
-pub use read::element_view::{ElementView, Elements, ElementsId, KeyHead, UnreadValue};
+pub use model::turn::{Scope, Turn, TurnId, TurnStep, Unwritten, Written};
+#[doc(hidden)]
+pub use read::element_view::{ElementView, Elements, ElementsId, KeyHead, ListedKey, UnreadValue};
 #[doc(hidden)]
 pub use read::reader::{MapView, ReadError, Reader};
 #[doc(hidden)]
@@ -120,6 +122,8 @@ pub use rows::digest::{ContentDigest, Digest};
 #[doc(hidden)]
 pub use rows::records::{ClusterIdentity, Records, RecordsChange};
 pub use rows::scan::ScanCursor;
+#[doc(hidden)]
+pub use rows::tracker::Tracked;
 pub use rows::whole_hash::WHOLE_HASH_BYTES_MAX;
 #[doc(hidden)]
 pub use snapshot::{

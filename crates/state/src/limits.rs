@@ -8,9 +8,10 @@
 use bytes::Bytes;
 
 use crate::model::answer::{Answer, OperationResult};
-use crate::model::command::{Blocks, Body};
+use crate::model::command::{Blocks, Body, Commit};
 use crate::model::record::Record;
 use crate::model::request::{Condition, Expected, Get, Operation, PutEntry, WriteRequest};
+use crate::model::turn::{Turn, TurnStep};
 
 /// The maximum number of expired keys that an entry removes. If the entry changed more rows than this, that number is
 /// the limit. The removal only frees space, since expired keys are already absent.
@@ -86,6 +87,14 @@ fn keys_bytes(keys: &[Bytes]) -> usize {
     keys.iter().map(|key| ITEM_BYTES + key.len()).sum()
 }
 
+fn scopes_bytes(commit: &Commit) -> usize {
+    let of_turn = match &commit.turn {
+        Some(Turn { step: TurnStep::Begin(scope), .. }) => scope.bytes(),
+        _ => 0,
+    };
+    of_turn + commit.unwritten.as_ref().map_or(0, |unwritten| unwritten.scope.bytes())
+}
+
 impl Body {
     /// The size while it waits to be proposed, in bytes.
     pub fn size_bytes(&self) -> usize {
@@ -95,9 +104,9 @@ impl Body {
             Self::Commit(commit) => match &commit.blocks {
                 Blocks::Inline(blocks) => {
                     let of_predecessors = commit.predecessors.iter().map(|it| keys_bytes(&it.keys));
-                    ITEM_BYTES + keys_bytes(blocks) + of_predecessors.sum::<usize>()
+                    ITEM_BYTES + keys_bytes(blocks) + of_predecessors.sum::<usize>() + scopes_bytes(commit)
                 }
-                Blocks::Staged { .. } => ITEM_BYTES,
+                Blocks::Staged { .. } => ITEM_BYTES + scopes_bytes(commit),
             },
             _ => ITEM_BYTES,
         }

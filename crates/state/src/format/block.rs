@@ -6,11 +6,13 @@ use super::operation::{decode_expected, decode_operation, put_expected, put_oper
 use super::{DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, put_bytes, put_list, put_varint};
 use crate::model::command::{Blocks, Commit, Part, Predecessor, StageId, WriteId};
 use crate::model::map_name::MapName;
-use crate::model::request::{Condition, Operation, SessionId, SessionTag};
+use crate::model::request::{Condition, Operation, PublishEntry, SessionId, SessionTag};
 
 const CONDITIONS: u8 = 1;
 const OPERATIONS: u8 = 2;
 const WRITE: u8 = 3;
+const BEFORE: u8 = 4;
+const MESSAGES: u8 = 5;
 
 const GROWS: u8 = FLAG_0;
 const STARTS_BLOCK: u8 = FLAG_1;
@@ -24,11 +26,19 @@ pub(crate) enum Block {
     Operations(Vec<Operation>),
     /// The encoded command of an ordinary write. It is the only block.
     Write(Bytes),
+    /// The condition that expiry has not reached this log time. Needs [`crate::LEVEL_OF_TURNS`].
+    Before(u64),
+    /// Messages of the default map. Needs [`crate::LEVEL_OF_TURNS`].
+    Messages(Vec<PublishEntry>),
 }
 
 impl Block {
     pub(crate) fn encode_write(command: &[u8]) -> Bytes {
         [&[WRITE], command].concat().into()
+    }
+
+    pub(crate) fn encode_before(deadline_ms: u64) -> Bytes {
+        [&[BEFORE][..], &deadline_ms.to_le_bytes()].concat().into()
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
@@ -41,6 +51,18 @@ impl Block {
                 operations.collect::<Result<_, _>>().map(Self::Operations)
             }
             WRITE => Ok(Self::Write(decoder.rest())),
+            BEFORE => {
+                let deadline_ms = decoder.u64_le("deadline")?;
+                decoder.end("deadline").map(|()| Self::Before(deadline_ms))
+            }
+            MESSAGES => {
+                let mut messages = Vec::new();
+                while !decoder.is_empty() {
+                    messages
+                        .push(PublishEntry { key: decoder.bytes("key")?, value: decoder.bytes("message")? });
+                }
+                Ok(Self::Messages(messages))
+            }
             value => Err(DecodeError::Unknown { what: "block", value }),
         }
     }
@@ -57,7 +79,7 @@ fn decode_conditions(mut decoder: Decoder) -> Result<Vec<Condition>, DecodeError
     Ok(conditions)
 }
 
-/// A block under construction, of either conditions or operations.
+/// A block under construction, of conditions, operations or messages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenBlock {
     pub(crate) bytes: BytesMut,
@@ -89,13 +111,20 @@ impl OpenBlock {
         self.bytes.reserve(operation.content_bytes() + 32);
         put_operation(&mut self.bytes, operation);
     }
+
+    pub(crate) fn add_message(&mut self, PublishEntry { key, value }: &PublishEntry) {
+        self.count(MESSAGES);
+        self.bytes.reserve(key.len() + value.len() + 32);
+        put_bytes(&mut self.bytes, key);
+        put_bytes(&mut self.bytes, value);
+    }
 }
 
 fn flag(is_set: bool, flag: u8) -> u8 {
     if is_set { flag } else { 0 }
 }
 
-fn decode_map(decoder: &mut Decoder) -> Result<MapName, DecodeError> {
+pub(super) fn decode_map(decoder: &mut Decoder) -> Result<MapName, DecodeError> {
     let name = decoder.bytes("map")?;
     let name = std::str::from_utf8(&name).ok().and_then(|name| MapName::new(name).ok());
     name.ok_or(DecodeError::Malformed { what: "map" })
@@ -126,7 +155,7 @@ pub(super) fn decode_part(decoder: &mut Decoder) -> Result<Part, DecodeError> {
     })
 }
 
-/// Encodes everything but the session and the limit for results.
+/// Encodes what identifies the write in its session.
 pub(super) fn put_commit(out: &mut BytesMut, commit: &Commit) {
     let is_staged = matches!(commit.blocks, Blocks::Staged { .. });
     out.put_u8(flag(commit.grows, GROWS) | flag(commit.is_renewal, IS_RENEWAL) | flag(is_staged, IS_STAGED));
@@ -183,6 +212,8 @@ pub(super) fn decode_commit(
         is_renewal: flags & IS_RENEWAL != 0,
         answer_bytes_max,
         predecessors: Vec::new(),
+        turn: None,
+        unwritten: None,
         blocks,
     })
 }

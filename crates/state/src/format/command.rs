@@ -10,15 +10,16 @@ use super::block::{decode_commit, decode_part, decode_predecessors, put_commit, 
 use super::operation::{
     decode_condition, decode_entry, decode_operation, put_condition, put_entry, put_operation,
 };
+use super::turn::{decode_turn, decode_unwritten, put_turn, put_unwritten};
 use super::{
-    DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, FLAG_3, FLAG_4, FLAG_5, FLAG_6, put_bytes, put_list,
-    put_varint, versioned,
+    DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, FLAG_3, FLAG_4, FLAG_5, FLAG_6, FLAG_7, put_bytes,
+    put_list, put_varint, versioned,
 };
-use crate::model::command::{Body, Command, Member, MemberAddress, NewSession, SessionLimits, Write};
+use crate::model::command::{Body, Command, Commit, Member, MemberAddress, NewSession, SessionLimits, Write};
 use crate::model::level::{
     LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_OUTAGES,
     LEVEL_OF_PREDECESSORS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS,
-    LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS,
+    LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_TURNS, LEVEL_OF_VERSIONS,
 };
 use crate::model::map_name::MapName;
 use crate::model::request::{
@@ -40,6 +41,11 @@ const WITH_ELEMENTS: u8 = FLAG_4;
 const OF_RECORDS: u8 = FLAG_5;
 /// The write has a guard; see [`crate::rows::records`].
 const GUARDED: u8 = FLAG_6;
+/// The command's time advances log time, but lets nothing expire.
+const HOLDS_EXPIRY: u8 = FLAG_7;
+/// For commits, in place of the flags of writes.
+const IN_TURN: u8 = FLAG_3;
+const IF_UNWRITTEN: u8 = FLAG_4;
 
 const RETURN_PREVIOUS: u8 = FLAG_0;
 
@@ -106,11 +112,17 @@ impl Command {
 
     /// Like [`Self::encode`]. A write with a `guard` is refused if [`crate::Records::USERS`] has a later version.
     pub fn encode_guarded(&self, guard: Option<LogIndex>) -> Bytes {
+        self.encode_as_leader(guard, false)
+    }
+
+    /// Like [`Self::encode_guarded`]. If it `holds_expiry`, nothing expires at this command.
+    pub fn encode_as_leader(&self, guard: Option<LogIndex>, holds_expiry: bool) -> Bytes {
+        let commit = if let Body::Commit(commit) = &self.body { Some(commit) } else { None };
         let guard = guard.filter(|_| matches!(self.body, Body::Write(_) | Body::Commit(_)));
         let of_records = matches!(&self.body, Body::Write(Write { map, .. }) if map.is_records());
         let mut out = BytesMut::with_capacity(64 + self.size_estimate());
         let tagged = matches!(&self.body, Body::Write(Write { session: Some(_), .. }))
-            || matches!(&self.body, Body::Commit(commit) if commit.session.is_some());
+            || commit.is_some_and(|commit| commit.session.is_some());
         let in_map = matches!(&self.body, Body::Write(Write { map, .. }) if !map.is_default());
         let with_elements = matches!(&self.body, Body::Write(write) if write.level() == LEVEL_OF_ELEMENTS);
         out.put_u8(VERSION);
@@ -123,7 +135,10 @@ impl Command {
                 | flag(in_map && !of_records, IN_MAP)
                 | flag(of_records, OF_RECORDS)
                 | flag(guard.is_some(), GUARDED)
-                | flag(with_elements, WITH_ELEMENTS),
+                | flag(with_elements, WITH_ELEMENTS)
+                | flag(commit.is_some_and(|commit| commit.turn.is_some()), IN_TURN)
+                | flag(commit.is_some_and(|commit| commit.unwritten.is_some()), IF_UNWRITTEN)
+                | flag(holds_expiry, HOLDS_EXPIRY),
         );
         if let Some(trace) = &self.trace {
             out.put_u128_le(trace.trace_id().get());
@@ -162,6 +177,8 @@ impl Command {
                     put_varint(&mut out, limit.into());
                 }
                 put_tag(&mut out, commit.session);
+                commit.turn.iter().for_each(|turn| put_turn(&mut out, turn));
+                commit.unwritten.iter().for_each(|unwritten| put_unwritten(&mut out, unwritten));
                 put_commit(&mut out, commit);
             }
         }
@@ -200,6 +217,11 @@ impl Command {
         bytes.first_chunk() == Some(&[VERSION, TIME])
     }
 
+    /// Whether nothing expires at this encoded command.
+    pub fn holds_expiry(bytes: &[u8]) -> bool {
+        matches!(*bytes, [VERSION, _, flags, ..] if flags & HOLDS_EXPIRY != 0)
+    }
+
     /// Decodes a command.
     ///
     /// # Errors
@@ -211,10 +233,12 @@ impl Command {
         let write = matches!(kind, PUT | DELETE | TXN | TXN_OF_RENEWALS | AWAITED_TXN | DROP_MAP | VERSIONED);
         let of_kind = match kind {
             _ if write => TAGGED | IN_MAP | WITH_ELEMENTS | OF_RECORDS | GUARDED,
-            COMMIT | COMMIT_WITH_RESULTS | COMMIT_WITH_PREDECESSORS => TAGGED | GUARDED,
+            COMMIT | COMMIT_WITH_RESULTS | COMMIT_WITH_PREDECESSORS => {
+                TAGGED | GUARDED | IN_TURN | IF_UNWRITTEN
+            }
             _ => 0,
         };
-        let flags = decoder.flags("command flags", STAMPED | TRACED | of_kind)?;
+        let flags = decoder.flags("command flags", STAMPED | TRACED | HOLDS_EXPIRY | of_kind)?;
         let trace = if flags & TRACED == 0 { None } else { Some(decode_trace(&mut decoder)?) };
         let stamped_time_ms = if flags & STAMPED == 0 { None } else { Some(decoder.varint("stamped time")?) };
         let guard = if flags & GUARDED == 0 { None } else { Some(LogIndex(decoder.varint("guard")?)) };
@@ -225,8 +249,13 @@ impl Command {
             let limit =
                 (kind == COMMIT_WITH_RESULTS).then(|| decoder.varint_u32("answer limit")).transpose()?;
             let session = if flags & TAGGED == 0 { None } else { Some(decode_tag(&mut decoder)?) };
+            // The leader changes these two, so they must not count for the hash of the request.
+            let turn = (flags & IN_TURN != 0).then(|| decode_turn(&mut decoder)).transpose()?;
+            let unwritten =
+                (flags & IF_UNWRITTEN != 0).then(|| decode_unwritten(&mut decoder)).transpose()?;
             let request = RequestBytes { kind, bytes: decoder.rest(), guard };
-            let mut commit = Box::new(decode_commit(&mut decoder, session, limit)?);
+            let mut commit =
+                Box::new(Commit { turn, unwritten, ..decode_commit(&mut decoder, session, limit)? });
             if kind == COMMIT_WITH_PREDECESSORS {
                 commit.predecessors = decode_predecessors(&mut decoder)?;
             }
@@ -254,6 +283,16 @@ impl Command {
     /// Like [`Self::level_of`], but without the parts that a leader can omit: the trace, and the random ID of a
     /// session.
     pub fn level_at_least(bytes: &[u8]) -> u8 {
+        let is_of_turns = match *bytes {
+            [VERSION, COMMIT | COMMIT_WITH_RESULTS | COMMIT_WITH_PREDECESSORS, flags, ..] => {
+                flags & (IN_TURN | IF_UNWRITTEN | HOLDS_EXPIRY) != 0
+            }
+            _ => Self::holds_expiry(bytes),
+        };
+        Self::level_of_kind(bytes).max(if is_of_turns { LEVEL_OF_TURNS } else { LEVEL_FIRST })
+    }
+
+    fn level_of_kind(bytes: &[u8]) -> u8 {
         match *bytes {
             [VERSION, PUT..=TXN | TXN_OF_RENEWALS | AWAITED_TXN | DROP_MAP | VERSIONED, flags, ..]
                 if flags & (OF_RECORDS | GUARDED) != 0 =>

@@ -16,7 +16,9 @@ pub mod redis;
 mod row;
 mod stage;
 pub(crate) mod table;
+mod turn;
 pub(crate) mod versioned;
+mod written;
 
 pub(crate) use answer::put_result;
 pub use answer::{decode_result, encode_result};
@@ -101,6 +103,7 @@ pub(crate) const FLAG_3: u8 = 8;
 pub(crate) const FLAG_4: u8 = 16;
 pub(crate) const FLAG_5: u8 = 32;
 pub(crate) const FLAG_6: u8 = 64;
+pub(crate) const FLAG_7: u8 = 128;
 
 /// The longest varint, in bytes.
 const VARINT_BYTES_MAX: usize = 10;

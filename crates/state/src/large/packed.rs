@@ -7,7 +7,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::format::{Block, OpenBlock};
 use crate::model::command::{Blocks, Body, Command, Commit, Part, Predecessor, StageId, Write, WriteId};
 use crate::model::map_name::MapName;
-use crate::model::request::{Condition, ElementsEntry, Expected, Operation, Txn};
+use crate::model::request::{Condition, ElementsEntry, Expected, Operation, PublishEntry, Txn};
+use crate::model::turn::{Turn, Unwritten};
 use crate::validate::{InvalidRequest, check_possible_condition, check_possible_operation};
 
 /// The limits of a block, unless it has only one item. A server reads the keys of a block in one step.
@@ -26,7 +27,11 @@ const INLINE_ITEMS_MAX: usize = 10_000;
 pub struct PackedTxn {
     conditions: BlockList,
     operations: BlockList,
+    messages: BlockList,
     predecessors: Vec<Predecessor>,
+    before_ms: Option<u64>,
+    unwritten: Option<Unwritten>,
+    turn: Option<Turn>,
     grows: bool,
     is_allowed_on_full_disk: bool,
     is_renewal: bool,
@@ -83,6 +88,31 @@ impl PackedTxn {
         }
     }
 
+    /// Adds the condition that some keys were not written since they were read. This method and the next three need
+    /// [`crate::LEVEL_OF_TURNS`].
+    pub fn when_unwritten(&mut self, unwritten: Unwritten) {
+        self.unwritten = Some(unwritten);
+    }
+
+    /// Adds the condition that no key with this deadline has expired.
+    pub fn before(&mut self, deadline_ms: u64) {
+        self.before_ms = Some(deadline_ms);
+    }
+
+    /// Makes it a part of a turn.
+    pub fn set_turn(&mut self, turn: Turn) {
+        self.turn = Some(turn);
+    }
+
+    /// Publishes a message in the default map, whichever map the operations change.
+    pub fn publish(&mut self, message: &PublishEntry) {
+        if let Err(invalid) = check_possible_operation(&Operation::Publish(message.clone())) {
+            self.invalid.get_or_insert(invalid);
+        }
+        self.is_renewal = false;
+        self.messages.block_for(message.key.len() + message.value.len()).add_message(message);
+    }
+
     /// Adds an operation.
     pub fn then(&mut self, operation: &Operation) {
         if let Err(invalid) = check_possible_operation(operation) {
@@ -113,6 +143,7 @@ impl PackedTxn {
     pub fn end_blocks(&mut self) {
         self.conditions.end_block();
         self.operations.end_block();
+        self.messages.end_block();
     }
 
     /// Declares that the transaction frees space, whatever it sets.
@@ -122,30 +153,36 @@ impl PackedTxn {
 
     /// Whether it can change anything.
     pub fn has_operations(&self) -> bool {
-        self.operations.items > 0
+        self.operations.items + self.messages.items > 0
     }
 
-    /// The size of its encoding.
+    fn lists(&self) -> [&BlockList; 3] {
+        [&self.conditions, &self.operations, &self.messages]
+    }
+
+    /// The size of its encoding in the log.
     pub fn bytes(&self) -> usize {
-        let lists = [&self.conditions, &self.operations].map(|list| list.full_bytes + list.open.bytes.len());
+        let lists = self.lists().map(|list| list.full_bytes + list.open.bytes.len());
         let keys = self.predecessors.iter().flat_map(|predecessor| &predecessor.keys);
         lists.into_iter().chain(keys.map(|key| key.len() + 2)).sum()
     }
 
     /// Whether it would delay other writes as one log entry.
     pub fn is_large(&self) -> bool {
-        self.bytes() > INLINE_BYTES_MAX || self.conditions.items + self.operations.items > INLINE_ITEMS_MAX
+        self.bytes() > INLINE_BYTES_MAX
+            || self.lists().iter().map(|list| list.items).sum::<usize>() > INLINE_ITEMS_MAX
     }
 
     /// The same as an ordinary transaction, for clusters below [`crate::LEVEL_OF_LARGE_WRITES`].
     pub fn unpack(&self) -> Txn {
         assert!(self.predecessors.is_empty(), "an ordinary transaction has no predecessors");
+        assert!(self.unwritten.is_none() && self.turn.is_none(), "an ordinary transaction needs no leader");
         let mut txn = Txn::default();
         for block in self.clone().into_blocks() {
             match Block::decode(block) {
                 Ok(Block::Conditions(conditions)) => txn.conditions.extend(conditions),
                 Ok(Block::Operations(operations)) => txn.then.extend(operations),
-                Ok(Block::Write(_)) | Err(_) => unreachable!("the blocks were encoded here"),
+                _ => unreachable!("an ordinary transaction has only conditions and operations"),
             }
         }
         txn
@@ -153,8 +190,11 @@ impl PackedTxn {
 
     fn into_blocks(mut self) -> Vec<Bytes> {
         self.end_blocks();
-        self.conditions.full.append(&mut self.operations.full);
-        self.conditions.full
+        let mut blocks = self.conditions.full;
+        blocks.extend(self.before_ms.map(Block::encode_before));
+        blocks.append(&mut self.operations.full);
+        blocks.append(&mut self.messages.full);
+        blocks
     }
 
     /// The transaction as one command, without a session. [`Staging::split`] makes that small.
@@ -175,6 +215,8 @@ impl PackedTxn {
             is_renewal,
             answer_bytes_max: None,
             predecessors: std::mem::take(&mut self.predecessors),
+            turn: self.turn.take(),
+            unwritten: self.unwritten.take(),
             blocks: Blocks::Inline(self.into_blocks()),
         })
     }
@@ -193,6 +235,8 @@ impl From<Write> for Commit {
             is_renewal: false,
             answer_bytes_max: None,
             predecessors: Vec::new(),
+            turn: None,
+            unwritten: None,
             blocks: Blocks::Inline(vec![block]),
         }
     }

@@ -96,6 +96,10 @@ impl<E: Engine> BatchCost<'_, E> {
                     _ => self.add_row(map, &condition.key),
                 }),
                 Ok(Block::Operations(all)) => all.iter().all(|operation| self.add_operation(map, operation)),
+                Ok(Block::Before(_)) => true,
+                Ok(Block::Messages(all)) => {
+                    all.iter().all(|it| self.add_bytes(it.key.len() + it.value.len()))
+                }
                 Ok(Block::Write(_)) | Err(_) => false,
             })
     }

@@ -54,7 +54,10 @@ impl Remaining {
         let checked = match &block {
             Block::Conditions(conditions) => conditions.iter().try_for_each(check_possible_condition),
             Block::Operations(operations) => operations.iter().try_for_each(check_possible_operation),
-            Block::Write(_) => Ok(()),
+            Block::Messages(messages) => {
+                messages.iter().try_for_each(|it| check_possible_operation(&Operation::Publish(it.clone())))
+            }
+            Block::Write(_) | Block::Before(_) => Ok(()),
         };
         checked.map_err(|source| StateError::Impossible { index, source })?;
         Ok(Some((block, part)))
@@ -109,7 +112,7 @@ impl<E: Engine> StateMachine<E> {
     fn apply_blocks(
         &mut self,
         step: &mut Step<'_, '_, E>,
-        Commit { map, blocks, answer_bytes_max, predecessors, .. }: Commit,
+        Commit { map, blocks, answer_bytes_max, predecessors, unwritten, .. }: Commit,
         tag: Option<(SessionTag, u128)>,
     ) -> Result<Result<Answer, Refusal>, StateError> {
         let index = step.index;
@@ -130,7 +133,8 @@ impl<E: Engine> StateMachine<E> {
             };
             return self.apply_admitted(step, write, tag);
         }
-        let Some(conditions) = self.conditions_of(step.overlay, predecessors)? else {
+        // The leader has removed the condition that keys are unwritten, unless it does not hold.
+        let (Some(conditions), None) = (self.conditions_of(step.overlay, predecessors)?, unwritten) else {
             let failed = TxnAnswer { revision: index, succeeded: false, results: Vec::new() };
             return self.change_map(step, map, tag, |_, _| Ok(Ok(Answer::Txn(failed))));
         };

@@ -41,6 +41,7 @@ use crate::rows::gaps::Gaps;
 use crate::rows::lookup::{read_membership, read_scanned};
 use crate::rows::overlay::{Buffers, Overlay};
 use crate::rows::records::{PublishedRecords, Records};
+use crate::rows::tracker::Tracker;
 use crate::validate::check_possible;
 use crate::versioned::VersionedMap;
 use crate::watch::{AllAwaited, Change, ChangeLog, Moment};
@@ -65,6 +66,7 @@ pub struct StateMachine<E: Engine> {
     milestone: Option<(LogIndex, Digest)>,
     scanned_ms: Option<u64>,
     gaps: Arc<Gaps>,
+    tracker: Arc<Tracker>,
     changes: Arc<ChangeLog>,
     /// Whether `changes` keeps anything.
     keeps_changes: bool,
@@ -148,6 +150,7 @@ impl<E: Engine> StateMachine<E> {
             milestone: None,
             scanned_ms,
             gaps: Arc::default(),
+            tracker: Arc::new(Tracker::new(applied.position.index)),
             changes: Arc::new(ChangeLog::new(applied.moment())),
             keeps_changes: false,
             change_buffer: BytesMut::new(),
@@ -238,7 +241,8 @@ impl<E: Engine> StateMachine<E> {
     pub fn reader(&self) -> Reader<E> {
         let (gaps, changes) = (Arc::clone(&self.gaps), Arc::clone(&self.changes));
         let (summaries, records) = (self.versioned.summaries(), Arc::clone(&self.published_records));
-        Reader::new(self.engine.clone(), self.applied.group, gaps, changes, summaries, records)
+        let tracker = Arc::clone(&self.tracker);
+        Reader::new(self.engine.clone(), self.applied.group, gaps, changes, summaries, records, tracker)
     }
 
     /// Keeps about `bytes_max` bytes of recent changes in memory for [`crate::Watcher`]. Without them, a watcher
@@ -396,6 +400,7 @@ impl<E: Engine> StateMachine<E> {
         let batch = overlay.into_batch();
         self.lookahead.note_changes(&batch);
         self.gaps.committing(&batch);
+        self.tracker.applied_to(self.applied.position.index);
         self.engine.commit(batch)?;
         self.gaps.committed();
         self.changes.applied_to(self.applied.moment(), times_changed_at);
@@ -501,12 +506,15 @@ impl<E: Engine> StateMachine<E> {
         index: LogIndex,
         bytes: Bytes,
     ) -> Result<Result<Answer, Refusal>, StateError> {
+        let holds_expiry = Command::holds_expiry(&bytes);
         let decoded = Command::decode(bytes).map_err(|source| StateError::Command { index, source })?;
         check_possible(&decoded.command).map_err(|source| StateError::Impossible { index, source })?;
         // Log time never decreases, even if two leaders have different clocks.
         if let Some(stamped_ms) = decoded.command.stamped_time_ms {
             self.applied.log_time_ms = self.applied.log_time_ms.max(stamped_ms);
-            self.applied.expiry.advance(self.applied.log_time_ms);
+            if !holds_expiry {
+                self.applied.expiry.advance(self.applied.log_time_ms);
+            }
         }
         let Applied { log_time_ms, expiry, offset, .. } = self.applied;
         let mut step = Step { overlay, index, log_time_ms, expiry, offset };

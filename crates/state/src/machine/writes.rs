@@ -80,6 +80,7 @@ impl<E: Engine> StateMachine<E> {
         let mut map = MapStep {
             overlay,
             deadlines: &mut self.deadlines,
+            tracker: &self.tracker,
             name: &name,
             id,
             index,

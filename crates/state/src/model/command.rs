@@ -18,11 +18,13 @@ use raftmap_raft::NodeId;
 
 use super::level::{
     LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_PREDECESSORS, LEVEL_OF_RECORDS,
+    LEVEL_OF_TURNS,
 };
 use super::map_name::MapName;
 use super::request::{Operation, SessionId, SessionTag, WriteRequest};
 use super::time_offset::TimeOffset;
 use super::trace::TraceContext;
+use super::turn::{Turn, Unwritten};
 
 /// A command of the state machine. [`raftmap_raft::Payload::Command`] holds it in encoded form.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -208,6 +210,10 @@ pub struct Commit {
     pub answer_bytes_max: Option<u32>,
     /// Further conditions. A commit with them has no `answer_bytes_max`, and needs [`crate::LEVEL_OF_PREDECESSORS`].
     pub predecessors: Vec<Predecessor>,
+    /// Needs [`crate::LEVEL_OF_TURNS`].
+    pub turn: Option<Turn>,
+    /// A further condition. Needs [`crate::LEVEL_OF_TURNS`].
+    pub unwritten: Option<Unwritten>,
     /// What to apply.
     pub blocks: Blocks,
 }
@@ -237,6 +243,7 @@ impl Commit {
     /// The feature level that the cluster needs for this write; see [`crate::LEVEL`].
     pub fn level(&self) -> u8 {
         match self.answer_bytes_max {
+            _ if self.turn.is_some() || self.unwritten.is_some() => LEVEL_OF_TURNS,
             _ if !self.predecessors.is_empty() => LEVEL_OF_PREDECESSORS,
             Some(_) => LEVEL_OF_HEADS,
             None => LEVEL_OF_LARGE_WRITES,

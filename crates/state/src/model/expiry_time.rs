@@ -1,4 +1,5 @@
-//! The time up to which keys and sessions have expired. It follows log time, except in the first second of a term.
+//! The time up to which keys and sessions have expired. It follows log time, except in the first second of a term, and
+//! at the commands of a [turn](super::turn).
 //!
 //! Without a leader, no client can renew a key, and the first command of the next leader advances log time by the whole
 //! interruption. Therefore this time pauses when the term changes, until log time is one second past the first command

@@ -25,6 +25,7 @@
 //! | 16 | tables have the start of each row that is in a value file; transactions whose results omit values; copies of single rows; full purges; outages |
 //! | 17 | transactions that depend on earlier writes whose results are not known yet |
 //! | 18 | a random identity of the cluster |
+//! | 19 | turns; conditions on absent keys and on ranges; messages of the default map in any transaction |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -102,5 +103,10 @@ pub const LEVEL_OF_PREDECESSORS: u8 = 17;
 #[doc(hidden)]
 pub const LEVEL_OF_IDENTITY: u8 = 18;
 
+/// The lowest level at which a commit can have a [turn](crate::Turn), or a condition that keys are
+/// [unwritten](crate::Unwritten).
+#[doc(hidden)]
+pub const LEVEL_OF_TURNS: u8 = 19;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 18;
+pub const LEVEL: u8 = 19;

@@ -18,4 +18,5 @@ pub(crate) mod record;
 pub(crate) mod request;
 pub(crate) mod time_offset;
 pub(crate) mod trace;
+pub(crate) mod turn;
 pub(crate) mod versioned;

@@ -1,5 +1,6 @@
 //! Reads keys together with their elements; see [`crate::ElementsEntry`].
 
+use std::num::NonZeroU64;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,15 +8,16 @@ use raftmap_raft::{GroupId, LogIndex};
 
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
-use crate::format::{Applied, Head, MapRow, table};
+use crate::format::{Applied, Head, MapRow, layout, table};
 use crate::model::answer::{Answer, Refusal};
 use crate::model::command::WriteId;
+use crate::model::key_range::KeyRange;
 use crate::model::map_name::{MapId, MapName};
 use crate::model::record::Record;
 use crate::rows::gaps::{Gaps, RegisteredScan};
 use crate::rows::kept::small_result;
 use crate::rows::lookup::{live_head, live_row, map_id, row_of};
-use crate::rows::scan::{Rows, decode_row, live_rows, live_rows_of};
+use crate::rows::scan::{Extras, Rows, decode_row, live_rows, live_rows_of, visible_rows};
 
 /// All maps at one revision, with the elements of their keys.
 pub struct ElementView<E: Engine> {
@@ -61,6 +63,14 @@ impl UnreadValue {
     pub fn bytes(&self) -> usize {
         self.0.value_bytes()
     }
+}
+
+/// A key in a range.
+pub struct ListedKey {
+    /// It may have only the start of the value, of at least 32 bytes.
+    pub record: Record,
+    /// When it expires, in log time; see [`PackedTxn::before`](crate::PackedTxn::before).
+    pub deadline_ms: Option<NonZeroU64>,
 }
 
 /// The names and values of some elements. After an error, the node must stop.
@@ -130,6 +140,31 @@ impl<E: Engine> ElementView<E> {
             unread: head.is_cut().then(|| UnreadValue(Box::new(head.clone()))),
             record: head.start.into_record(key.clone(), self.applied.offset),
         }))
+    }
+
+    /// The keys in a range that a scan would return, in order.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn keys(
+        &self,
+        map: MapId,
+        KeyRange { start, end }: &KeyRange,
+    ) -> Result<impl Iterator<Item = Result<ListedKey, StateError>> + use<E>, StateError> {
+        let read = |(start, end): (Bytes, Bytes)| -> Result<Rows, StateError> {
+            let heads = self.snapshot.heads(&start, &end);
+            Ok(Box::new(heads.map(|row| row.map(|(key, head)| (key, layout::start_of(head))))))
+        };
+        let end = if end.is_empty() { table::map_end(map) } else { table::map_key(map, end) };
+        let start = table::map_key(map, start).min(end.clone());
+        let Applied { expiry, offset, .. } = self.applied;
+        let rows = visible_rows(map, (start, end), false, Extras::None, read)?;
+        let live = rows.filter(move |row| !row.as_ref().is_ok_and(|(_, row)| !row.is_live(expiry)));
+        let listed = move |(key, row): (Bytes, MapRow)| ListedKey {
+            deadline_ms: row.deadline_ms,
+            record: row.into_record(key, offset),
+        };
+        Ok(live.map(move |row| row.map(listed)))
     }
 
     /// Reads the value of a [head](Self::head).

@@ -6,6 +6,7 @@
 use std::marker::PhantomData;
 use std::sync::Arc;
 
+use bytes::Bytes;
 use raftmap_raft::{GroupId, LogIndex, Membership, NodeId};
 
 use super::element_view::ElementView;
@@ -22,6 +23,7 @@ use crate::rows::gaps::Gaps;
 use crate::rows::lookup::{live_row, map_id, read_compared, read_membership};
 use crate::rows::records::{PublishedRecords, Records};
 use crate::rows::scan::{ElementsReader, Extras, ScanCursor, live_rows, live_starts, visible_rows};
+use crate::rows::tracker::{Tracked, Tracker};
 use crate::rows::whole_hash::{self, Joined, Joiner, WHOLE_HASH_BYTES_MAX};
 use crate::versioned::{self, Summaries};
 use crate::watch::{ChangeLog, ChangedKeys, MapChange};
@@ -38,6 +40,7 @@ pub struct Reader<E> {
     changes: Arc<ChangeLog>,
     summaries: Arc<Summaries>,
     records: Arc<PublishedRecords>,
+    tracker: Arc<Tracker>,
     hash_bytes_max: usize,
 }
 
@@ -141,8 +144,18 @@ impl<E: Engine> Reader<E> {
         changes: Arc<ChangeLog>,
         summaries: Arc<Summaries>,
         records: Arc<PublishedRecords>,
+        tracker: Arc<Tracker>,
     ) -> Self {
-        Self { engine, group, gaps, changes, summaries, records, hash_bytes_max: WHOLE_HASH_BYTES_MAX }
+        Self {
+            engine,
+            group,
+            gaps,
+            changes,
+            summaries,
+            records,
+            tracker,
+            hash_bytes_max: WHOLE_HASH_BYTES_MAX,
+        }
     }
 
     /// The latest records. This needs no disk access.
@@ -238,6 +251,11 @@ impl<E: Engine> Reader<E> {
     /// If the engine fails; the node must stop.
     pub fn open_element_view(&self) -> Result<ElementView<E>, StateError> {
         ElementView::open(&self.engine, self.group, &self.gaps)
+    }
+
+    /// Starts to note the writes of some keys.
+    pub fn track(&self, map: &MapName, keys: &[Bytes]) -> Tracked {
+        self.tracker.track(map, keys)
     }
 
     /// Opens a view of the versioned map.

@@ -16,4 +16,5 @@ pub(crate) mod lookup;
 pub(crate) mod overlay;
 pub(crate) mod records;
 pub(crate) mod scan;
+pub(crate) mod tracker;
 pub(crate) mod whole_hash;

@@ -165,7 +165,7 @@ proptest! {
         random.splice(0..random.len().min(3), [1, kind, flags]);
         let random = Bytes::from(random);
         if let Ok(decoded) = Command::decode(random.clone()) {
-            prop_assert_eq!(decoded.command.encode_guarded(decoded.guard()), random);
+            prop_assert_eq!(decoded.command.encode_as_leader(decoded.guard(), Command::holds_expiry(&random)), random);
         }
     }
 
@@ -176,7 +176,7 @@ proptest! {
         encoded[at] = byte;
         let changed = Bytes::from(encoded);
         if let Ok(decoded) = Command::decode(changed.clone()) {
-            prop_assert_eq!(decoded.command.encode_guarded(decoded.guard()), changed);
+            prop_assert_eq!(decoded.command.encode_as_leader(decoded.guard(), Command::holds_expiry(&changed)), changed);
         }
     }
 }

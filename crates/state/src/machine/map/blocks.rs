@@ -7,6 +7,8 @@ use crate::format::Block;
 use crate::large::EarlierRows;
 use crate::limits::ANSWER_BASE_BYTES;
 use crate::model::answer::{Answer, OperationResult, Refusal, TxnAnswer};
+use crate::model::map_name::DEFAULT_MAP;
+use crate::model::request::Operation;
 use crate::rows::overlay::Overlay;
 
 /// The results of the operations so far.
@@ -65,6 +67,12 @@ impl<E: Engine> MapStep<'_, '_, E> {
             Block::Operations(operations) => {
                 for operation in operations {
                     self.earlier_row.set(row_of(operation.key()));
+                    // A draft sends the sum of its commands' changes, which may leave the row as it is.
+                    if results.size.is_none()
+                        && !matches!(operation, Operation::Get(_) | Operation::Publish(_))
+                    {
+                        self.tracker.note(self.name, operation.key(), self.index);
+                    }
                     let result = self.operate(operation, results.count)?;
                     results.count = results.count.saturating_add(1);
                     if let Some(size) = &mut results.size {
@@ -72,6 +80,10 @@ impl<E: Engine> MapStep<'_, '_, E> {
                         results.kept.push(result);
                     }
                 }
+            }
+            Block::Before(deadline_ms) => return Ok(self.expiry.reached_ms() < deadline_ms),
+            Block::Messages(messages) => {
+                messages.into_iter().for_each(|it| self.overlay.publish(&DEFAULT_MAP, it.key, it.value));
             }
             Block::Write(_) => return Err(StateError::Inconsistent("a transaction contains a write").into()),
         }

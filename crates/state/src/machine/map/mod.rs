@@ -27,6 +27,7 @@ use crate::model::request::{
 use crate::model::time_offset::TimeOffset;
 use crate::rows::expiry::Deadlines;
 use crate::rows::overlay::Overlay;
+use crate::rows::tracker::Tracker;
 use crate::rows::whole_hash::Joiner;
 
 /// Why a write stopped early.
@@ -57,6 +58,7 @@ impl From<DecodeError> for WriteError {
 pub(crate) struct MapStep<'a, 'o, E: Engine> {
     pub(crate) overlay: &'a mut Overlay<'o, E>,
     pub(crate) deadlines: &'a mut Deadlines,
+    pub(crate) tracker: &'a Tracker,
     pub(crate) name: &'a MapName,
     pub(crate) id: MapId,
     /// The revision of all keys that the entry sets.
@@ -279,6 +281,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
     /// Updates what else belongs to a key.
     fn replaced(&mut self, key: &Bytes, old: Option<&Head>, row: &MapRow) {
         let old = old.map(|old| &old.start);
+        self.tracker.note(self.name, key, self.index);
         self.move_deadline(key, old.and_then(|old| old.deadline_ms), row.deadline_ms);
         self.overlay.drop_elements(old.and_then(|old| old.elements).filter(|id| row.elements != Some(*id)));
     }

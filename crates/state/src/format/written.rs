@@ -1,0 +1,71 @@
+//! Finds the keys that a command may change, without applying it.
+
+use bytes::Bytes;
+
+use super::Block;
+use crate::model::command::{Blocks, Body, Commit, Write};
+use crate::model::map_name::MapName;
+use crate::model::request::{Operation, WriteRequest};
+use crate::model::turn::{Written, key_hash};
+
+fn changed_keys(operation: &Operation) -> impl Iterator<Item = &Bytes> {
+    let keys = match operation {
+        Operation::Get(_) | Operation::Publish(_) => [None, None],
+        Operation::Rename(rename) => [Some(&rename.key), Some(&rename.to)],
+        other => [Some(other.key()), None],
+    };
+    keys.into_iter().flatten()
+}
+
+impl Written {
+    /// What a command changes if its conditions hold, or if they fail.
+    pub fn by(body: &Body) -> Self {
+        match body {
+            Body::Write(write) => Self::by_write(write),
+            Body::Commit(commit) => Self::by_commit(commit),
+            _ => Self::Nothing,
+        }
+    }
+
+    fn keys<'a>(map: &MapName, keys: impl Iterator<Item = &'a Bytes>) -> Self {
+        Self::Keys(map.clone(), keys.map(|key| (key.clone(), key_hash(map, key))).collect())
+    }
+
+    fn by_write(Write { map, request, .. }: &Write) -> Self {
+        match request {
+            _ if map.is_records() => Self::Nothing,
+            WriteRequest::Put(put) => Self::keys(map, put.entries.iter().map(|entry| &entry.key)),
+            WriteRequest::Delete(delete) => Self::keys(map, delete.keys.iter()),
+            WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
+                Self::keys(map, txn.then.iter().chain(&txn.otherwise).flat_map(changed_keys))
+            }
+            WriteRequest::DropMap => Self::Map(map.clone()),
+            WriteRequest::Versioned(_) => Self::Nothing,
+        }
+    }
+
+    fn by_commit(commit: &Commit) -> Self {
+        match (commit.operations(), &commit.blocks) {
+            (Some(operations), _) => Self::keys(&commit.map, operations.iter().flat_map(changed_keys)),
+            // The commit of a staged `Write` names the default map, whichever map that is for.
+            (None, Blocks::Staged { .. }) if !commit.map.is_default() => Self::Map(commit.map.clone()),
+            (None, _) => Self::Anything,
+        }
+    }
+}
+
+impl Commit {
+    /// Its operations, if it is a transaction that has them itself.
+    pub fn operations(&self) -> Option<Vec<Operation>> {
+        let Blocks::Inline(blocks) = &self.blocks else { return None };
+        let mut operations = Vec::new();
+        for block in blocks {
+            match Block::decode(block.clone()).ok()? {
+                Block::Operations(more) => operations.extend(more),
+                Block::Conditions(_) | Block::Before(_) | Block::Messages(_) => {}
+                Block::Write(_) => return None,
+            }
+        }
+        Some(operations)
+    }
+}

@@ -1,0 +1,252 @@
+//! What a commit asks of the leader, which knows every write that precedes it in the log: to hold back other writes
+//! during a *turn*, and to confirm that some keys were not written since a revision.
+
+use bytes::Bytes;
+use raftmap_raft::LogIndex;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use super::key_range::KeyRange;
+use super::map_name::MapName;
+
+/// The random number that the commits of a turn share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TurnId(pub u64);
+
+/// The part of a commit in a turn. The leader removes it before it proposes the commit.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Turn {
+    /// The turn.
+    pub id: TurnId,
+    /// What the commit does to it.
+    pub step: TurnStep,
+}
+
+/// What a commit does to its turn.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TurnStep {
+    /// After this commit, no other write to these keys enters the log, and nothing expires.
+    Begin(Scope),
+    /// Shows that the holder of the turn still runs.
+    Continue,
+    /// The turn ends after this commit.
+    End,
+}
+
+/// The condition that no entry after `since` writes a key in `scope`. The leader removes it if it holds, so a commit
+/// that still has it in the log fails.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unwritten {
+    /// The revision at which the keys were read.
+    pub since: LogIndex,
+    /// The keys, whether they exist or not.
+    pub scope: Scope,
+}
+
+/// Stands for a key of a map. A collision only costs a wait or a retry.
+pub(crate) fn key_hash(map: &MapName, key: &[u8]) -> u64 {
+    xxh3_64_with_seed(key, xxh3_64(map.as_bytes()))
+}
+
+/// Some keys of some maps. It may have more keys than were added.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Scope(pub(crate) Vec<MapScope>);
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct MapScope {
+    pub(crate) map: MapName,
+    /// Sorted, and without duplicates.
+    pub(crate) hashes: Vec<u64>,
+    /// The smallest range that contains all that were added.
+    pub(crate) range: Option<KeyRange>,
+}
+
+/// The keys that a command may change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Written {
+    /// It changes no key of an ordinary map.
+    Nothing,
+    /// These keys of a map, with their hashes.
+    Keys(MapName, Vec<(Bytes, u64)>),
+    /// Any key of a map.
+    Map(MapName),
+    /// Any key of any map.
+    Anything,
+}
+
+fn contains(outer: &KeyRange, inner: &KeyRange) -> bool {
+    outer.start <= inner.start && (outer.end.is_empty() || (!inner.end.is_empty() && inner.end <= outer.end))
+}
+
+impl MapScope {
+    fn has_hash(&self, hash: u64) -> bool {
+        self.hashes.binary_search(&hash).is_ok()
+    }
+
+    fn add_hashes(&mut self, hashes: impl Iterator<Item = u64>) {
+        self.hashes.extend(hashes);
+        self.hashes.sort_unstable();
+        self.hashes.dedup();
+    }
+
+    fn add_range(&mut self, added: &KeyRange) {
+        let range = self.range.get_or_insert_with(|| added.clone());
+        if added.start < range.start {
+            range.start = added.start.clone();
+        }
+        if !range.end.is_empty() && added.ends_after(&range.end) {
+            range.end = added.end.clone();
+        }
+    }
+
+    /// A hash does not tell whether its key is in a range, so a range overlaps all single keys.
+    fn may_overlap(&self, other: &Self) -> bool {
+        match (&self.range, &other.range) {
+            (Some(one), Some(other)) if one.intersection(other).is_some() => true,
+            (Some(_), _) if !other.hashes.is_empty() => true,
+            (_, Some(_)) if !self.hashes.is_empty() => true,
+            _ => self.hashes.iter().any(|hash| other.has_hash(*hash)),
+        }
+    }
+
+    fn covers(&self, other: &Self) -> bool {
+        let has_range = |inner| self.range.as_ref().is_some_and(|outer| contains(outer, inner));
+        self.range == Some(KeyRange::default())
+            || (other.range.as_ref().is_none_or(has_range)
+                && other.hashes.iter().all(|hash| self.has_hash(*hash)))
+    }
+}
+
+impl Scope {
+    /// With more single keys of a map, a scope has the whole map. That keeps its command small.
+    pub const KEYS_MAX: usize = 1 << 14;
+
+    fn of(&self, map: &MapName) -> Option<&MapScope> {
+        self.0.iter().find(|part| part.map == *map)
+    }
+
+    fn change(&mut self, map: &MapName, change: impl FnOnce(&mut MapScope)) {
+        let nth = self.0.iter().position(|part| part.map == *map).unwrap_or_else(|| {
+            self.0.push(MapScope { map: map.clone(), hashes: Vec::new(), range: None });
+            self.0.len() - 1
+        });
+        let part = &mut self.0[nth];
+        change(part);
+        if part.hashes.len() > Self::KEYS_MAX || part.range == Some(KeyRange::default()) {
+            (part.hashes, part.range) = (Vec::new(), Some(KeyRange::default()));
+        }
+    }
+
+    /// Whether nothing was added.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds single keys.
+    pub fn add_keys<'a>(&mut self, map: &MapName, keys: impl IntoIterator<Item = &'a Bytes>) {
+        let mut hashes = keys.into_iter().map(|key| key_hash(map, key)).take(Self::KEYS_MAX + 1).peekable();
+        if hashes.peek().is_some() {
+            self.change(map, |part| part.add_hashes(hashes));
+        }
+    }
+
+    /// Adds a range of keys.
+    pub fn add_range(&mut self, map: &MapName, range: &KeyRange) {
+        self.change(map, |part| part.add_range(range));
+    }
+
+    /// Adds the keys of another scope.
+    pub fn add(&mut self, other: &Self) {
+        for MapScope { map, hashes, range } in &other.0 {
+            self.change(map, |part| {
+                part.add_hashes(hashes.iter().copied());
+                range.iter().for_each(|range| part.add_range(range));
+            });
+        }
+    }
+
+    /// Adds all keys of the maps of which it has some.
+    pub fn widen(&mut self) {
+        for part in &mut self.0 {
+            (part.hashes, part.range) = (Vec::new(), Some(KeyRange::default()));
+        }
+    }
+
+    /// Whether the two may have a key in common.
+    pub fn may_overlap(&self, other: &Self) -> bool {
+        self.0.iter().any(|part| other.of(&part.map).is_some_and(|other| part.may_overlap(other)))
+    }
+
+    /// Whether it is sure to have all keys of `other`.
+    pub fn covers(&self, other: &Self) -> bool {
+        other.0.iter().all(|part| self.of(&part.map).is_some_and(|own| own.covers(part)))
+    }
+
+    /// Whether a command may change one of its keys.
+    pub fn is_hit_by(&self, written: &Written) -> bool {
+        match written {
+            Written::Nothing => false,
+            Written::Keys(map, keys) => self.of(map).is_some_and(|part| {
+                let is_in_range = |key: &Bytes| part.range.as_ref().is_some_and(|range| range.contains(key));
+                keys.iter().any(|(key, hash)| part.has_hash(*hash) || is_in_range(key))
+            }),
+            Written::Map(map) => self.of(map).is_some(),
+            Written::Anything => !self.is_empty(),
+        }
+    }
+
+    /// About the size of its encoding.
+    pub(crate) fn bytes(&self) -> usize {
+        let of_range = |range: &KeyRange| range.start.len() + range.end.len();
+        let of_part = |part: &MapScope| {
+            part.map.as_bytes().len()
+                + size_of_val(&part.hashes[..])
+                + part.range.as_ref().map_or(0, of_range)
+        };
+        self.0.iter().map(of_part).sum()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn scope(keys: &[&'static str], ranges: &[(&'static str, &'static str)]) -> Scope {
+        let (mut scope, map) = (Scope::default(), MapName::default());
+        scope.add_keys(&map, &keys.iter().map(|key| Bytes::from(*key)).collect::<Vec<_>>());
+        for (start, end) in ranges {
+            scope.add_range(&map, &KeyRange { start: (*start).into(), end: (*end).into() });
+        }
+        scope
+    }
+
+    fn hits(scope: &Scope, map: &str, key: &'static str) -> bool {
+        let map = MapName::new(map).unwrap();
+        scope.is_hit_by(&Written::Keys(map.clone(), vec![(key.into(), key_hash(&map, key.as_bytes()))]))
+    }
+
+    #[test]
+    fn a_scope_has_its_keys_and_all_between_its_ranges() {
+        let scope = scope(&["x"], &[("d", "e"), ("b", "c")]);
+        let hit = ["a", "b", "c", "dz", "e", "x", "y"].map(|key| hits(&scope, "", key));
+        assert_eq!(hit, [false, true, true, true, false, true, false]);
+        assert!(!hits(&scope, "other", "x") && !hits(&scope, "other", "b"));
+    }
+
+    #[test]
+    fn too_many_keys_become_the_whole_map() {
+        let keys: Vec<_> = (0..=Scope::KEYS_MAX).map(|nth| Bytes::from(nth.to_string())).collect();
+        let (mut all, mut most) = (Scope::default(), Scope::default());
+        all.add_keys(&MapName::default(), &keys);
+        most.add_keys(&MapName::default(), &keys[1..]);
+        assert!(hits(&all, "", "other") && !hits(&most, "", "other"));
+        assert!(all.covers(&most) && !most.covers(&all));
+    }
+
+    #[test]
+    fn doubt_counts_as_an_overlap_but_not_as_covered() {
+        let (key, range) = (scope(&["b"], &[]), scope(&[], &[("a", "c")]));
+        assert!(key.may_overlap(&range) && range.may_overlap(&key) && !range.covers(&key));
+        assert!(!key.may_overlap(&scope(&["a"], &[])) && !range.may_overlap(&scope(&[], &[("c", "")])));
+        assert!(range.covers(&scope(&[], &[("b", "c")])) && !range.covers(&scope(&[], &[("b", "")])));
+    }
+}
