@@ -34,9 +34,9 @@ pub enum Reason {
     #[error("the leader changed during the request")]
     LeadershipLost,
     /// Too many requests are pending.
-    #[error("too many requests are waiting: the limit of {limit} requests or bytes is reached; retry later")]
+    #[error("{}; retry later", overload(*limit))]
     Overloaded {
-        /// The limit, in requests or bytes.
+        /// The limit, in requests or bytes. 0: the request has waited for the turn of a long transaction.
         limit: u64,
     },
     /// The command exceeds the maximum size of an entry.
@@ -107,6 +107,13 @@ pub enum Reason {
 /// The rule by which `needed` of the `voters` must be connected.
 fn lacking(needed: usize, voters: usize) -> &'static str {
     if needed > voters / 2 + 1 { "a new cluster needs all its initial members once" } else { "no majority" }
+}
+
+fn overload(limit: u64) -> String {
+    match limit {
+        0 => "a long Redis script or transaction is using the same keys".to_owned(),
+        _ => format!("too many requests are waiting: the limit of {limit} requests or bytes is reached"),
+    }
 }
 
 impl Reason {

@@ -39,6 +39,7 @@
 //! |---|---|
 //! | `requests/` | which requests are admitted, and how long they wait |
 //! | `batching/` | when writes are proposed and reads are confirmed |
+//! | `turns/` | which writes wait, so that a transaction can commit without a conflict |
 //! | `cluster/` | how a cluster forms, who its members are, and which servers are refused |
 //! | `copies/` | whether a process on a copy of a data directory may take part |
 //! | `log/` | when the log is compacted, and up to where |
@@ -64,6 +65,7 @@ mod replica;
 mod requests;
 mod state;
 mod status;
+mod turns;
 
 pub use batching::recent::RecentMin;
 pub use clock::ClockStatus;
@@ -93,4 +95,5 @@ pub use status::{ReplicaStatus, Unready};
 /// The messages that a [`Replica`] uses. No stable crate exposes them, so they can grow.
 pub mod live {
     pub use crate::interface::peer::{ForwardedCall, PeerBatch, PeerMessage};
+    pub use crate::turns::{Admitted, Proposal, TURN_SILENCE_MS_MAX, Turns};
 }

@@ -186,6 +186,7 @@ impl World {
                 }
                 self.etcd_call_ends(id, ctx, &result)?;
                 self.large_write_continues(ctx, &result)?;
+                self.turn_begins(ctx, &result);
                 let reply = match result {
                     Ok(response) => Reply::Answer(response),
                     Err(failure) => Reply::Failed(failure),

@@ -67,6 +67,8 @@ pub(crate) enum SimEvent {
     EtcdCall,
     /// A large write takes its next step.
     LargeWrite,
+    /// A turn begins or ends.
+    Turn,
     EndFaults,
 }
 

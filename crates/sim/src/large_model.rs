@@ -82,7 +82,9 @@ impl LargeWrites {
                 }
                 stage.parts.insert(part.nth);
             }
-            Body::Commit(commit) => self.check_commit(&commit, entry.index, result)?,
+            Body::Commit(commit) if commit.session.is_some() => {
+                self.check_commit(&commit, entry.index, result)?
+            }
             // The only other write to this map drops it.
             Body::Write(write) if write.map == large_map() => self.keys.clear(),
             _ => return Ok(()),

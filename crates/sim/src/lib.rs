@@ -54,6 +54,7 @@ mod time;
 mod times;
 mod trace;
 mod transfer;
+mod turns;
 mod twins;
 mod versioned;
 mod versioned_watches;

@@ -25,6 +25,13 @@ impl World {
         if let Some(writes) = &mut self.large_writes {
             new.iter().try_for_each(|entry| writes.commit(entry))?;
         }
+        for entry in &new {
+            match self.turn_takers.as_mut().map(|takers| takers.commit(entry)).transpose()?.flatten() {
+                Some(true) => self.count_repair("keys that a leader finds unwritten"),
+                Some(false) => self.count_repair("keys that a leader cannot confirm"),
+                None => {}
+            }
+        }
         self.committed.extend(new);
         if let Some(running) = &mut self.server(id).running {
             running.applying = entries;

@@ -22,6 +22,7 @@ use crate::server::Server;
 use crate::time::Time;
 use crate::times::Times;
 use crate::trace::Trace;
+use crate::turns::TurnTakers;
 use crate::versioned::{Ledger, WATCHERS, Watch};
 use crate::watcher::Watcher;
 
@@ -87,6 +88,7 @@ pub(crate) struct World {
     pub(crate) oracle: Oracle,
     /// Limits the damage to disks to what a cluster survives.
     pub(crate) large_writes: Option<LargeWrites>,
+    pub(crate) turn_takers: Option<TurnTakers>,
     pub(crate) budget: Budget,
     pub(crate) trace: Trace,
     pub(crate) faults: BTreeMap<&'static str, u64>,
@@ -138,6 +140,7 @@ impl World {
             versioned_watches: (0..WATCHERS).map(|_| Watch::new(seeds.fork())).collect(),
             etcd_calls: seeds.bool().then(|| EtcdCalls::new(seeds.fork())),
             large_writes: (seeds.u32(..3) == 0).then(|| LargeWrites::new(seeds.fork())),
+            turn_takers: (seeds.u32(..3) == 0).then(|| TurnTakers::new(seeds.fork())),
             committed: Vec::new(),
             times: Times::default(),
             plan,
@@ -220,6 +223,9 @@ impl World {
         }
         if self.large_writes.is_some() {
             self.schedule(Time::ms(1), SimEvent::LargeWrite);
+        }
+        if self.turn_takers.is_some() {
+            self.schedule(Time::ms(1), SimEvent::Turn);
         }
         for index in 0..self.plan.faults.len() {
             let planned = &self.plan.faults[index];
@@ -340,6 +346,7 @@ impl World {
             SimEvent::WatchVersioned(index) => self.watch_versioned(index),
             SimEvent::EtcdCall => self.call_as_etcd(),
             SimEvent::LargeWrite => self.continue_large_writes(),
+            SimEvent::Turn => self.continue_turns(),
             SimEvent::EndFaults => self.end_faults(),
         }
     }

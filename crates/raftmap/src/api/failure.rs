@@ -61,6 +61,16 @@ impl Failure {
         self.code == Code::Overloaded && self.field == Some(OUTDATED)
     }
 
+    /// The field of a failure that [was held](Self::was_held).
+    #[doc(hidden)]
+    pub const HELD: &str = "turn";
+
+    /// Whether the turn of another transaction has held a write until its time was nearly over.
+    #[doc(hidden)]
+    pub fn was_held(&self) -> bool {
+        self.code == Code::Overloaded && self.field == Some(Self::HELD)
+    }
+
     /// Adds the field that caused the failure.
     #[must_use]
     pub fn in_field(self, field: &'static str) -> Self {
@@ -127,6 +137,10 @@ impl From<raftmap_replica::Failure> for Failure {
             let outdated =
                 Self::not_applied(Code::Overloaded, "the users have changed during the request; retry");
             return Self { outcome: failure.outcome, ..outdated.in_field(OUTDATED) };
+        }
+        if failure.reason == (Reason::Overloaded { limit: 0 }) {
+            let held = Self::not_applied(Code::Overloaded, failure.reason.to_string());
+            return Self { outcome: failure.outcome, ..held.in_field(Self::HELD) };
         }
         let (code, limit) = (failure.reason.code(), failure.reason.limit());
         // A delay is set because each attempt adds an entry to the log.

@@ -113,7 +113,8 @@ impl Node {
     async fn commit_once(&self, commit: Commit, timeout: Duration) -> Result<Answer, Failure> {
         let attempt =
             |tag| RequestKind::Commit(Box::new(Commit { session: Some(tag), ..commit.clone() }), None);
-        match self.write_in_own_session(attempt, Retries::AlsoIfBusy, call(timeout)).await {
+        let session = if commit.turn.is_some() { &self.shared.turn_session } else { &self.shared.session };
+        match self.write_in_session(session, attempt, Retries::AlsoIfBusy, call(timeout)).await {
             Err(failure) if failure.is_outdated() => Err(Failure::not_applied(
                 Code::Deadline,
                 "the cluster was interrupted during a large write; retry",

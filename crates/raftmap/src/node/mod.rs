@@ -29,6 +29,7 @@ mod start;
 mod state_view;
 mod summary;
 mod tallies;
+mod turns;
 mod versioned;
 mod waits;
 mod watches;
@@ -58,6 +59,8 @@ use self::reads::Reads;
 use self::tallies::Backups;
 #[doc(hidden)]
 pub use self::tallies::{Count, Tally};
+#[doc(hidden)]
+pub use self::turns::HeldTurn;
 use self::versioned::Versioned;
 use self::watches::Watches;
 
@@ -134,6 +137,8 @@ struct Shared {
     part_permits: Semaphore,
     /// For the writes that the node retries by itself.
     session: SessionSlot<Failure>,
+    /// For the commits of turns. The writes that a turn holds back can fill the other session.
+    turn_session: SessionSlot<Failure>,
     tls: Option<TlsFiles>,
     state: StateSlot,
     inbox: Inbox,

@@ -51,7 +51,10 @@ impl Node {
         let commit = txn.into_commit(map.clone())?;
         let attempt =
             |tag| RequestKind::Commit(Box::new(Commit { session: Some(tag), ..commit.clone() }), None);
-        let txn = self.write_with(&name.0, attempt, Retries::AlsoIfBusy, &call(timeout)).await?.into_txn();
+        let txn = self
+            .write_with(&self.shared.session, &name.0, attempt, Retries::AlsoIfBusy, &call(timeout))
+            .await?
+            .into_txn();
         Ok(txn.succeeded.then_some(txn.revision))
     }
 }

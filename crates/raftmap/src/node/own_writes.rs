@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use raftmap_client::Sequence;
+use raftmap_client::{Sequence, SessionSlot};
 use raftmap_proto::v1::OpenSessionResponse;
 use raftmap_raft::LogIndex;
 use raftmap_replica::RequestKind;
@@ -61,9 +61,19 @@ impl Node {
         retries: Retries,
         call: Call,
     ) -> Result<Answer, Failure> {
+        self.write_in_session(&self.shared.session, attempt, retries, call).await
+    }
+
+    pub(super) async fn write_in_session(
+        &self,
+        session: &SessionSlot<Failure>,
+        attempt: impl Fn(SessionTag) -> RequestKind + Send + Sync,
+        retries: Retries,
+        call: Call,
+    ) -> Result<Answer, Failure> {
         loop {
-            let sequence = self.next_sequence(&call).await?;
-            match self.write_with(&sequence, &attempt, retries, &call).await {
+            let sequence = self.next_sequence(session, &call).await?;
+            match self.write_with(session, &sequence, &attempt, retries, &call).await {
                 Err(Failure { code: Code::SessionUnknown, outcome: FailureOutcome::NotApplied, .. }) => {}
                 result => return result,
             }
@@ -73,6 +83,7 @@ impl Node {
     /// Repeats a write with the same sequence, as long as that can help.
     pub(super) async fn write_with(
         &self,
+        session: &SessionSlot<Failure>,
         sequence: &Sequence,
         attempt: impl Fn(SessionTag) -> RequestKind + Send,
         retries: Retries,
@@ -90,7 +101,7 @@ impl Node {
                 outcome = FailureOutcome::Unknown;
             }
             if failure.code == Code::SessionUnknown {
-                self.shared.session.forget(sequence);
+                session.forget(sequence);
             }
             if !self.may_retry(&failure, retries, call).await {
                 return Err(Failure { outcome, ..failure });
@@ -104,7 +115,7 @@ impl Node {
             Code::LeadershipLost => true,
             // Requests wait for the next leader by themselves, so this can also mean that none is in sight.
             Code::NoLeader => *self.shared.ready.borrow(),
-            Code::Overloaded => retries == Retries::AlsoIfBusy,
+            Code::Overloaded => retries == Retries::AlsoIfBusy && !failure.was_held(),
             _ => false,
         };
         let may_retry = will_pass && Instant::now() + POLL_INTERVAL < call.deadline;
@@ -114,8 +125,7 @@ impl Node {
         may_retry
     }
 
-    async fn next_sequence(&self, call: &Call) -> Result<Sequence, Failure> {
-        let session = &self.shared.session;
+    async fn next_sequence(&self, session: &SessionSlot<Failure>, call: &Call) -> Result<Sequence, Failure> {
         if let Some(sequence) = session.try_sequence() {
             return Ok(sequence);
         }

@@ -144,6 +144,7 @@ fn connect(
         entry_bytes_max: config.log.entry_bytes_max.saturating_sub(COMMAND_HEAD_BYTES),
         part_permits: Semaphore::new(PARTS_IN_FLIGHT_MAX),
         session: raftmap_client::SessionSlot::default(),
+        turn_session: raftmap_client::SessionSlot::default(),
         tls: config.tls.clone(),
         state: state.clone(),
         inbox,

@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap_state::{DiskEngine, ElementView, KeyRange, MapName, Scan, StateError, Watch, Watcher};
+use raftmap_state::{DiskEngine, ElementView, KeyRange, MapName, Scan, StateError, Tracked, Watch, Watcher};
 
 use super::Node;
 use super::watches::Interest;
@@ -64,6 +64,12 @@ impl Node {
         let watcher = Watcher::new(Watch { ranges: keys.iter().map(range).collect(), ..Watch::default() });
         let ranges = watcher.map(|watcher| watcher.in_map(map).qualified_ranges()).unwrap_or_default();
         KeyChanges(self.shared.watches.register(ranges, &self.shared.state))
+    }
+
+    /// Starts to note the writes of keys.
+    #[doc(hidden)]
+    pub fn track(&self, map: &MapName, keys: &[Bytes]) -> Tracked {
+        self.shared.state.get().reader.track(map, keys)
     }
 
     /// The first keys in a range, including timers, as far as this server has applied the log.

@@ -5,6 +5,7 @@ mod catching_up;
 mod connections;
 mod leading;
 mod log_time;
+mod proposing;
 mod serving;
 mod space;
 mod stalling;
@@ -18,6 +19,7 @@ use raftmap_raft::{
 };
 use raftmap_state::{Condition, MapName, Outcome};
 
+use self::proposing::TurnsOfTerm;
 use crate::batching::batches::Batches;
 use crate::batching::gathering::Gathering;
 use crate::batching::pacing::Pacing;
@@ -81,6 +83,7 @@ pub struct Replica {
     requests: Requests,
     queue: Queue,
     waits: Waits,
+    turns: TurnsOfTerm,
     /// Whether the leader refused a waiting transaction since the last tick.
     leader_refused_waits: bool,
     batches: Batches,
@@ -141,6 +144,7 @@ impl Replica {
             requests: Requests::new(1 + (config.raft.seed >> 16)),
             queue: Queue::default(),
             waits: Waits::default(),
+            turns: TurnsOfTerm::default(),
             leader_refused_waits: false,
             batches: Batches::new(&config),
             pacing: Pacing::new(&config),
@@ -177,7 +181,10 @@ impl Replica {
             Event::Peer { from, batch } => self.receive(now, from, batch),
             Event::PeerConnected { member, level } => self.peer_connected(member, level),
             Event::Refused { reason, kind } => self.refused(reason, kind),
-            Event::PeerLost(peer) => self.peer_lost(peer),
+            Event::PeerLost(peer) => {
+                self.turns.end_of_peer(now, peer);
+                self.peer_lost(peer);
+            }
             Event::Persisted(write, written_bytes) => {
                 self.compaction.synced(write, written_bytes);
                 self.raft.step(Input::Persisted(write));
@@ -253,7 +260,7 @@ impl Replica {
     /// while a request is pending or a key may expire, because these deadlines are not counted in ticks.
     pub fn quiet_ticks(&self) -> u32 {
         let (leads, health) = (self.raft.is_leader(), self.health());
-        let expires = leads && self.view.next_deadline_ms.is_some();
+        let expires = leads && (self.view.next_deadline_ms.is_some() || self.turns.are_active());
         let must_transfer = leads && (!health.is_usable() || self.fitness.needs_ticks(self.room.is_short()));
         let is_time_wrong = leads && self.clock.is_cluster_time_wrong();
         if self.active_requests() > 0 || expires || must_transfer || health.is_disputed() || is_time_wrong {
@@ -386,6 +393,7 @@ impl Replica {
         self.raft.step(Input::Tick);
         self.leader_refused_waits = false;
         self.retention.tick();
+        self.refuse_long_held(now);
         let (applied, leader) = (self.view.applied, self.raft.leader());
         for (ctx, failure) in self.requests.overdue(now.monotonic_ms, applied, leader) {
             self.respond(ctx, Err(failure));

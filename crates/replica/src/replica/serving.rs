@@ -174,6 +174,7 @@ impl Replica {
     /// Processes the queue. A leader proposes writes and confirms reads; a follower sends both to the leader. Without
     /// a leader, they stay in the queue.
     pub(super) fn process_queue(&mut self, now: Now) {
+        self.advance_turns(now);
         self.advance_waits(now);
         self.read_rounds.end_wait();
         self.raft.overlap_reads(self.is_quorum_distant());
@@ -282,15 +283,6 @@ impl Replica {
         self.pacing.has_credit() || self.queue.has_urgent()
     }
 
-    pub(super) fn propose(&mut self, now: Now, ctx: Ctx, body: Body, trace: Option<TraceContext>) {
-        self.pacing.proposed(body.size_bytes(), !is_renewal(&body));
-        let (stamped_time_ms, trace) = (self.log_time_to_send_ms(now), self.supported_trace(trace));
-        let command = Command { stamped_time_ms, trace, body: body_at(self.view.level, body) };
-        let command = command.encode_guarded(self.requests.guard(ctx));
-        self.requests.set_stage(ctx, Stage::Proposed);
-        self.raft.step(Input::Propose { ctx, command });
-    }
-
     fn forward_all(&mut self, now: Now, leader: NodeId) {
         while let Some((ctx, Command { body, trace, .. })) = self.queue.pop_command() {
             let Some(pending) = self.requests.get(ctx) else { continue };
@@ -329,7 +321,7 @@ impl Replica {
     }
 
     /// Drops the trace context if the cluster's feature level does not allow it in the log.
-    fn supported_trace(&self, trace: Option<TraceContext>) -> Option<TraceContext> {
+    pub(super) fn supported_trace(&self, trace: Option<TraceContext>) -> Option<TraceContext> {
         trace.filter(|_| self.view.level >= LEVEL_OF_TRACES)
     }
 

@@ -31,7 +31,7 @@ pub(crate) struct Pending {
     pub(crate) stage: Stage,
     /// See [`crate::RequestKind::Guarded`].
     pub(crate) guard: Option<LogIndex>,
-    deadline_ms: u64,
+    pub(crate) deadline_ms: u64,
     /// Whether an earlier attempt may have been applied.
     may_be_applied: bool,
 }

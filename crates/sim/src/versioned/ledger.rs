@@ -63,6 +63,9 @@ pub(crate) struct Ledger {
     term_start_ms: Option<u64>,
     /// Whether the term began at a feature level that pauses expiry.
     has_pause: bool,
+    /// Whether a turn holds expiry at the last command, and whether the pause lasted before that.
+    is_held: bool,
+    is_paused: bool,
     /// The last log time at which leases could expire.
     unpaused_ms: u64,
     /// When the last term with leases started, and the log time up to which interruptions extend leases.
@@ -93,6 +96,8 @@ impl Ledger {
             term: Term(0),
             term_start_ms: None,
             has_pause: false,
+            is_held: false,
+            is_paused: false,
             unpaused_ms: 0,
             spared_ms: (0, 0),
             outage_ms: None,
@@ -110,10 +115,12 @@ impl Ledger {
         self.model.real_ms = (self.machine.level() >= LEVEL_OF_WHOLE_LEASES).then_some(proposed.0 / 1000);
         if std::mem::replace(&mut self.term, entry.term) != entry.term {
             (self.term_start_ms, self.has_pause) = (None, self.machine.level() >= LEVEL_OF_RENEWALS);
+            self.is_held = false;
         }
         let result = self.machine.apply(std::slice::from_ref(entry))?.remove(0).result;
         if let Payload::Command(bytes) = &entry.payload {
             let decoded = Command::decode(bytes.clone()).map_err(|error| Violation(error.to_string()))?;
+            self.is_held = Command::holds_expiry(bytes);
             self.command(entry.index, decoded.command, &result)?;
         }
         if self.machine.level() >= LEVEL_OF_VALUE_FILES && self.first_new_revision.is_none() {
@@ -181,9 +188,15 @@ impl Ledger {
 
     /// Extends or ends all overdue leases. Clients have too few keys to reach the limit of one entry.
     fn expire_leases(&mut self) -> Checked {
-        let is_paused = self.has_pause
-            && self.term_start_ms.is_none_or(|start_ms| self.model.log_time_ms < start_ms + EXPIRY_PAUSE_MS);
-        if !is_paused {
+        if !self.is_held {
+            let is_early = |start_ms| self.model.log_time_ms < start_ms + EXPIRY_PAUSE_MS;
+            self.is_paused = self.has_pause && self.term_start_ms.is_none_or(is_early);
+        }
+        if !self.is_paused {
+            if self.is_held {
+                self.counts.add("expiries that a turn delayed", !self.model.overdue_leases().is_empty());
+                return Ok(());
+            }
             self.unpaused_ms = self.model.log_time_ms;
         } else if let Some(start_ms) = self.term_start_ms.filter(|_| !self.model.leases.is_empty()) {
             let is_whole = self.machine.level() >= LEVEL_OF_WHOLE_LEASES;
@@ -191,7 +204,7 @@ impl Ledger {
             self.spared_ms = (start_ms, self.spared_ms.1.max(until_ms));
         }
         for lease in self.model.overdue_leases() {
-            if is_paused {
+            if self.is_paused {
                 self.counts.add("expiries that a new term delayed", true);
                 break;
             }

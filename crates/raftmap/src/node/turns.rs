@@ -1,0 +1,98 @@
+//! [Turns](raftmap_replica::live::Turns), in which a transaction reads and commits without a conflict.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use raftmap_raft::LogIndex;
+use raftmap_replica::RequestKind;
+use raftmap_replica::live::TURN_SILENCE_MS_MAX;
+use raftmap_state::{MapName, PackedTxn, Scope, Turn, TurnId, TurnStep};
+use tokio::time::sleep;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::Node;
+use super::large_writes::call;
+use super::own_writes::Retries;
+use crate::api::{Code, Failure, FailureOutcome};
+use crate::random::random_u64;
+
+const SILENCE_MAX: Duration = Duration::from_millis(TURN_SILENCE_MS_MAX);
+/// How often a turn is continued within that time.
+const SIGNS_OF_LIFE: u32 = 5;
+
+/// While it exists, the leader holds back other writes to its keys, and nothing expires. A new leader knows nothing of
+/// it, so a commit needs its conditions as ever.
+#[doc(hidden)]
+pub struct HeldTurn {
+    node: Node,
+    id: TurnId,
+    has_ended: AtomicBool,
+    continuing: Option<AbortOnDropHandle<()>>,
+}
+
+impl Node {
+    /// Waits for a turn. Returns it with the revision from which on its keys do not change. The cluster needs
+    /// [`raftmap_state::LEVEL_OF_TURNS`].
+    ///
+    /// # Errors
+    /// Fails as a put does, but never with an unknown outcome.
+    #[doc(hidden)]
+    pub async fn take_turn(&self, scope: Scope, timeout: Duration) -> Result<(HeldTurn, LogIndex), Failure> {
+        let reason = |error| format!("this server cannot read random numbers: {error}");
+        let id = TurnId(random_u64().map_err(|error| Failure::not_applied(Code::NodeUnfit, reason(error)))?);
+        // First, so that the turn also ends if only the response is lost.
+        let mut turn = HeldTurn { node: self.clone(), id, has_ended: false.into(), continuing: None };
+        let revision = self.step_turn(id, TurnStep::Begin(scope), timeout).await?;
+        let node = self.clone();
+        turn.continuing = Some(AbortOnDropHandle::new(tokio::spawn(async move {
+            loop {
+                sleep(SILENCE_MAX / SIGNS_OF_LIFE).await;
+                drop(node.step_turn(id, TurnStep::Continue, SILENCE_MAX).await);
+            }
+        })));
+        Ok((turn, revision))
+    }
+
+    /// Sends an empty commit. It needs no session, since a copy of it changes no key.
+    async fn step_turn(&self, id: TurnId, step: TurnStep, timeout: Duration) -> Result<LogIndex, Failure> {
+        let (mut txn, call) = (PackedTxn::default(), call(timeout));
+        txn.set_turn(Turn { id, step });
+        let commit = Box::new(txn.into_commit(MapName::default())?);
+        loop {
+            match self.write_entry(RequestKind::Commit(commit.clone(), None), call.clone()).await {
+                Ok(answer) => return Ok(answer.into_txn().revision),
+                Err(failure) if self.may_retry(&failure, Retries::AlsoIfBusy, &call).await => {}
+                Err(failure) => return Err(Failure { outcome: FailureOutcome::NotApplied, ..failure }),
+            }
+        }
+    }
+}
+
+impl HeldTurn {
+    /// Like [`Node::commit`]. The turn ends with the transaction that `is_last`.
+    ///
+    /// # Errors
+    /// Fails as a put does.
+    pub async fn commit(
+        &self,
+        map: &MapName,
+        mut txn: PackedTxn,
+        is_last: bool,
+        step_timeout: Duration,
+    ) -> Result<Option<LogIndex>, Failure> {
+        txn.set_turn(Turn { id: self.id, step: if is_last { TurnStep::End } else { TurnStep::Continue } });
+        let revision = self.node.commit(map, txn, step_timeout).await?;
+        self.has_ended.store(is_last, Ordering::Relaxed);
+        Ok(revision)
+    }
+}
+
+impl Drop for HeldTurn {
+    fn drop(&mut self) {
+        // Without a runtime, the leader ends the turn once it is silent.
+        if let (false, Ok(runtime)) = (*self.has_ended.get_mut(), tokio::runtime::Handle::try_current()) {
+            let (node, id) = (self.node.clone(), self.id);
+            runtime.spawn(async move { drop(node.step_turn(id, TurnStep::End, SILENCE_MAX).await) });
+        }
+    }
+}

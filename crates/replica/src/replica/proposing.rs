@@ -1,0 +1,119 @@
+//! The last step before the log: a leader's commands pass the [turns](crate::turns), and get their time.
+
+use raftmap_raft::{Ctx, Input, NodeId, Term};
+use raftmap_state::TraceContext;
+use raftmap_state::live::{Body, Command};
+
+use super::Replica;
+use crate::cluster::levels::body_at;
+use crate::failure::{Failure, Reason};
+use crate::interface::event::Now;
+use crate::requests::pending::{Origin, Stage, is_renewal};
+use crate::turns::{Admitted, Proposal, Turns};
+
+/// A held command is refused this long before its deadline. If a follower reached the deadline first, it would have to
+/// report an unknown outcome.
+const REFUSAL_AHEAD_MS: u64 = 300;
+
+type Ticket = (Ctx, Option<TraceContext>);
+
+/// The turns of the term in which this server leads, if it does.
+#[derive(Debug, Default)]
+pub(super) struct TurnsOfTerm(Option<(Term, Turns<Ticket>)>);
+
+impl TurnsOfTerm {
+    pub(super) fn are_active(&self) -> bool {
+        self.0.as_ref().is_some_and(|(_, turns)| turns.is_active())
+    }
+
+    pub(super) fn end_of_peer(&mut self, now: Now, peer: NodeId) {
+        self.0.iter_mut().for_each(|(_, turns)| turns.end_of_peer(now.monotonic_ms, peer));
+    }
+}
+
+impl Replica {
+    /// Proposes a command, at once or after the turn that holds it.
+    pub(super) fn propose(&mut self, now: Now, ctx: Ctx, body: Body, trace: Option<TraceContext>) {
+        let now_ms = now.monotonic_ms;
+        let (peer, until_ms) = self.requests.get(ctx).map_or((None, now_ms), |pending| {
+            let peer = if let Origin::Peer { node, .. } = pending.origin { Some(node) } else { None };
+            (peer, pending.deadline_ms.saturating_sub(REFUSAL_AHEAD_MS))
+        });
+        self.propose_or_hold(now, Proposal::new((ctx, trace), body, peer, until_ms));
+        if self.turns.are_active() {
+            self.advance_turns(now);
+        }
+    }
+
+    fn turns(&mut self) -> &mut Turns<Ticket> {
+        self.end_earlier_turns();
+        let (term, last) = (self.raft.term(), self.raft.last_index());
+        &mut self.turns.0.get_or_insert_with(|| (term, Turns::new(last))).1
+    }
+
+    fn propose_or_hold(&mut self, now: Now, proposal: Proposal<Ticket>) {
+        let index = self.raft.last_index().next();
+        let Admitted { ticket: (ctx, trace), body, holds_expiry } =
+            match self.turns().admit(now.monotonic_ms, index, proposal) {
+                Ok(admitted) => admitted,
+                Err(proposal) => return self.hold(*proposal),
+            };
+        self.pacing.proposed(body.size_bytes(), !is_renewal(&body));
+        let (stamped_time_ms, trace) = (self.log_time_to_send_ms(now), self.supported_trace(trace));
+        let command = Command { stamped_time_ms, trace, body: body_at(self.view.level, body) };
+        let encoded = command.encode_as_leader(self.requests.guard(ctx), holds_expiry);
+        self.requests.set_stage(ctx, Stage::Proposed);
+        self.raft.step(Input::Propose { ctx, command: encoded.clone() });
+        if self.raft.last_index() >= index {
+            let index = self.raft.last_index();
+            self.turns().proposed(index, &command.body, &encoded);
+        }
+    }
+
+    fn hold(&mut self, proposal: Proposal<Ticket>) {
+        let (ctx, held_bytes) = (proposal.ticket.0, self.turns().held_bytes());
+        match self.limits.check_queue(held_bytes, &proposal.body) {
+            Ok(()) => self.turns().hold(proposal),
+            Err(reason) => self.refuse(ctx, reason),
+        }
+    }
+
+    /// Proposes the commands that no turn holds any longer, and refuses those that cannot wait.
+    pub(super) fn advance_turns(&mut self, now: Now) {
+        self.end_earlier_turns();
+        if !self.turns.are_active() {
+            return;
+        }
+        let (now_ms, applied) = (now.monotonic_ms, self.view.applied);
+        while let released = self.turns().take_released(now_ms, applied)
+            && !released.is_empty()
+        {
+            for proposal in released {
+                if self.requests.get(proposal.ticket.0).is_some() {
+                    self.propose_or_hold(now, proposal);
+                }
+            }
+        }
+    }
+
+    /// Called with each tick.
+    pub(super) fn refuse_long_held(&mut self, now: Now) {
+        let Some((_, turns)) = &mut self.turns.0 else { return };
+        for Proposal { ticket: (ctx, _), .. } in turns.take_overdue(now.monotonic_ms) {
+            self.refuse(ctx, Reason::Overloaded { limit: 0 });
+        }
+    }
+
+    /// Forgets the turns of a term in which this server no longer leads. Their held commands go to the next leader.
+    fn end_earlier_turns(&mut self) {
+        let leading = self.raft.is_leader().then(|| self.raft.term());
+        let Some((_, mut turns)) = self.turns.0.take_if(|(term, _)| Some(*term) != leading) else { return };
+        for Proposal { ticket: (ctx, trace), body, .. } in turns.take_held() {
+            if self.waits.get(ctx).is_some() {
+                self.respond_or_wait(ctx, Err(Failure::not_applied(Reason::NoLeader, self.raft.leader())));
+            } else {
+                self.queue.push_command(ctx, body, trace);
+            }
+        }
+    }
+}

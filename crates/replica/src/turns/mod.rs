@@ -1,0 +1,236 @@
+//! Turns: how a leader lets a transaction read and commit without a conflict.
+//!
+//! A transaction that keeps losing to other writes, or to expiry, *begins* a turn for its keys with an empty commit.
+//! From that entry on, the leader *holds* the other writes to these keys, and nothing expires. The transaction reads
+//! the state after that entry, and its commit *ends* the turn.
+//!
+//! Turns exist only in the leader's memory. They make a commit succeed; its conditions keep it correct without them.
+//! One of these conditions is decided here, since only the leader has seen all earlier entries: that keys are
+//! [`Unwritten`].
+//!
+//! | file | decides |
+//! |---|---|
+//! | `round` | when turns may begin, and when expiry resumes |
+//! | `recent` | what the latest entries have written |
+
+mod recent;
+mod round;
+#[cfg(test)]
+mod tests;
+
+use bytes::Bytes;
+use raftmap_raft::{LogIndex, NodeId};
+use raftmap_state::live::Body;
+use raftmap_state::{Scope, Turn, TurnId, TurnStep, Unwritten, Written};
+
+use self::recent::Recent;
+use self::round::Round;
+
+/// A turn ends if its holder is silent for this long.
+pub const TURN_SILENCE_MS_MAX: u64 = 5000;
+
+/// A command on its way to the log. `ticket` is whatever the caller needs to propose it.
+#[derive(Debug)]
+pub struct Proposal<T> {
+    pub ticket: T,
+    pub body: Body,
+    /// The server that has forwarded it.
+    peer: Option<NodeId>,
+    /// It is held until this time at most.
+    until_ms: u64,
+    /// Known once it was compared with a turn.
+    written: Option<Written>,
+}
+
+impl<T> Proposal<T> {
+    pub fn new(ticket: T, body: Body, peer: Option<NodeId>, until_ms: u64) -> Self {
+        Self { ticket, body, peer, until_ms, written: None }
+    }
+
+    fn turn(&self) -> Option<&Turn> {
+        if let Body::Commit(commit) = &self.body { commit.turn.as_ref() } else { None }
+    }
+
+    /// Whether this held command would be held again by a turn that begins now.
+    fn is_passed_by(&self, scope: &Scope) -> bool {
+        match self.turn() {
+            Some(Turn { step: TurnStep::Begin(own), .. }) => own.may_overlap(scope),
+            _ => self.written.as_ref().is_some_and(|written| scope.is_hit_by(written)),
+        }
+    }
+}
+
+/// A command to propose now.
+#[derive(Debug)]
+pub struct Admitted<T> {
+    pub ticket: T,
+    pub body: Body,
+    /// See [`raftmap_state::live::Command::encode_as_leader`].
+    pub holds_expiry: bool,
+}
+
+#[derive(Debug)]
+struct Running {
+    id: TurnId,
+    scope: Scope,
+    peer: Option<NodeId>,
+    began_ms: u64,
+    heard_ms: u64,
+    /// No later entry writes a key of its scope.
+    last_write: LogIndex,
+}
+
+/// The turns of one leader in one term.
+#[derive(Debug)]
+pub struct Turns<T> {
+    running: Vec<Running>,
+    round: Option<Round>,
+    /// In order of arrival.
+    held: Vec<Proposal<T>>,
+    held_bytes: usize,
+    /// Whether a held command may be free to go.
+    has_news: bool,
+    recent: Recent,
+}
+
+impl<T> Turns<T> {
+    /// `last` is the last entry of the log. All later commands must pass [`Self::admit`] and [`Self::proposed`].
+    pub fn new(last: LogIndex) -> Self {
+        let (running, held, recent) = (Vec::new(), Vec::new(), Recent::new(last));
+        Self { running, round: None, held, held_bytes: 0, has_news: false, recent }
+    }
+
+    /// Whether expiry is paused. No command is held otherwise.
+    pub fn is_active(&self) -> bool {
+        self.round.is_some() || !self.held.is_empty()
+    }
+
+    pub fn held_bytes(&self) -> usize {
+        self.held_bytes
+    }
+
+    /// Lets a command become the entry `index`, or returns it to be [held](Self::hold).
+    ///
+    /// # Errors
+    /// If it must wait for a turn.
+    pub fn admit(
+        &mut self,
+        now_ms: u64,
+        index: LogIndex,
+        mut proposal: Proposal<T>,
+    ) -> Result<Admitted<T>, Box<Proposal<T>>> {
+        let own = proposal.turn().and_then(|turn| self.running.iter().position(|it| it.id == turn.id));
+        if !self.running.is_empty() {
+            proposal.written.get_or_insert_with(|| Written::by(&proposal.body));
+        }
+        // The commits of a turn are never held, so turns cannot wait for each other in a circle.
+        if own.is_none() && self.must_wait(now_ms, &proposal) {
+            return Err(Box::new(proposal));
+        }
+        let Proposal { ticket, mut body, peer, written, .. } = proposal;
+        let (holds_expiry, mut turn) = (self.round.is_some(), None);
+        if let Body::Commit(commit) = &mut body {
+            turn = commit.turn.take();
+            if let Some(unwritten) = commit.unwritten.take()
+                && !self.is_unwritten(&unwritten, own)
+            {
+                commit.unwritten = Some(Unwritten::default());
+            }
+        }
+        for running in &mut self.running {
+            if written.as_ref().is_some_and(|written| running.scope.is_hit_by(written)) {
+                running.last_write = index;
+            }
+        }
+        match (turn, own) {
+            (Some(Turn { step: TurnStep::End, .. }), Some(own)) => self.end(own, now_ms, index),
+            (Some(_), Some(own)) => self.running[own].heard_ms = now_ms,
+            (Some(Turn { id, step: TurnStep::Begin(scope) }), None) => {
+                self.round.get_or_insert(Round::new(now_ms));
+                let (began_ms, heard_ms) = (now_ms, now_ms);
+                self.running.push(Running { id, scope, peer, began_ms, heard_ms, last_write: index });
+            }
+            _ => {}
+        }
+        Ok(Admitted { ticket, body, holds_expiry })
+    }
+
+    fn must_wait(&self, now_ms: u64, proposal: &Proposal<T>) -> bool {
+        let mut scopes = self.running.iter().map(|running| &running.scope);
+        let Some(Turn { step: TurnStep::Begin(scope), .. }) = proposal.turn() else {
+            return proposal.written.as_ref().is_some_and(|written| scopes.any(|it| it.is_hit_by(written)));
+        };
+        let began_ms = self.running.iter().map(|running| running.began_ms);
+        self.round.as_ref().is_some_and(|round| !round.takes_turns(now_ms, began_ms))
+            || scopes.any(|other| other.may_overlap(scope))
+            || self.held.iter().any(|held| held.is_passed_by(scope))
+    }
+
+    /// `own` is the place of the commit's turn.
+    fn is_unwritten(&mut self, unwritten: &Unwritten, own: Option<usize>) -> bool {
+        let shows_it =
+            |turn: &Running| turn.last_write <= unwritten.since && turn.scope.covers(&unwritten.scope);
+        own.is_some_and(|own| shows_it(&self.running[own])) || self.recent.is_unwritten(unwritten)
+    }
+
+    /// Keeps a command until [`Self::take_released`] or [`Self::take_overdue`] returns it.
+    pub fn hold(&mut self, proposal: Proposal<T>) {
+        self.held_bytes += proposal.body.size_bytes();
+        self.held.push(proposal);
+    }
+
+    /// Notes the encoding of an admitted command that has entered the log.
+    pub fn proposed(&mut self, index: LogIndex, body: &Body, command: &Bytes) {
+        let may_write = match body {
+            Body::Write(_) => true,
+            Body::Commit(commit) => commit.unwritten.is_none(),
+            _ => false,
+        };
+        if may_write {
+            self.recent.add(index, command.clone());
+        }
+    }
+
+    /// `last` is the last entry of the turn.
+    fn end(&mut self, nth: usize, now_ms: u64, last: LogIndex) {
+        let lasted_ms = now_ms.saturating_sub(self.running.remove(nth).began_ms);
+        self.round.iter_mut().for_each(|round| round.turn_ended(lasted_ms, last));
+        self.has_news = true;
+    }
+
+    fn end_where(&mut self, now_ms: u64, is_over: impl Fn(&Running) -> bool) {
+        while let Some(nth) = self.running.iter().position(&is_over) {
+            self.end(nth, now_ms, LogIndex(0));
+        }
+    }
+
+    /// Ends the turns of a server that is no longer connected.
+    pub fn end_of_peer(&mut self, now_ms: u64, peer: NodeId) {
+        self.end_where(now_ms, |running| running.peer == Some(peer));
+    }
+
+    /// The held commands, if some may be free to go. Admit them again, in order and before any other command, and
+    /// repeat until there are none.
+    pub fn take_released(&mut self, now_ms: u64, applied: LogIndex) -> Vec<Proposal<T>> {
+        self.end_where(now_ms, |running| running.heard_ms + TURN_SILENCE_MS_MAX <= now_ms);
+        // The held writes come before expiry resumes: one of them may renew a lock.
+        let has_news = std::mem::take(&mut self.has_news) && !self.held.is_empty();
+        let is_idle = !has_news && self.running.is_empty();
+        let has_resumed = self.round.take_if(|round| is_idle && round.is_over(now_ms, applied)).is_some();
+        if has_news || has_resumed { self.take_held() } else { Vec::new() }
+    }
+
+    /// The commands that cannot be held any longer.
+    pub fn take_overdue(&mut self, now_ms: u64) -> Vec<Proposal<T>> {
+        let overdue: Vec<_> = self.held.extract_if(.., |held| held.until_ms <= now_ms).collect();
+        self.held_bytes -= overdue.iter().map(|held| held.body.size_bytes()).sum::<usize>();
+        // A turn may have waited behind one of them.
+        self.has_news |= !overdue.is_empty();
+        overdue
+    }
+
+    pub fn take_held(&mut self) -> Vec<Proposal<T>> {
+        self.held_bytes = 0;
+        std::mem::take(&mut self.held)
+    }
+}

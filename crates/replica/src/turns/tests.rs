@@ -1,0 +1,204 @@
+use raftmap_state::live::Command;
+use raftmap_state::{Blocks, KeyRange, MapName, Operation, PackedTxn, StageId};
+
+use super::*;
+
+/// A leader whose tickets are names. Its log has them, with `*` if expiry is held and `!` if the commit fails.
+struct Leader {
+    turns: Turns<&'static str>,
+    now_ms: u64,
+    log: Vec<String>,
+    /// How many entries are not applied yet.
+    lag: u64,
+}
+
+fn keys(keys: &'static str) -> Scope {
+    let mut scope = Scope::default();
+    scope.add_keys(&MapName::default(), &keys.split(' ').map(Bytes::from).collect::<Vec<_>>());
+    scope
+}
+
+fn delete(key: &'static str) -> PackedTxn {
+    let mut txn = PackedTxn::default();
+    txn.then(&Operation::Delete(key.into()));
+    txn
+}
+
+fn in_turn(mut txn: PackedTxn, id: u64, step: TurnStep) -> PackedTxn {
+    txn.set_turn(Turn { id: TurnId(id), step });
+    txn
+}
+
+fn begin(id: u64, scope: Scope) -> PackedTxn {
+    in_turn(PackedTxn::default(), id, TurnStep::Begin(scope))
+}
+
+fn end(id: u64) -> PackedTxn {
+    in_turn(PackedTxn::default(), id, TurnStep::End)
+}
+
+fn if_unwritten(since: u64, scope: Scope) -> PackedTxn {
+    let mut txn = delete("own");
+    txn.when_unwritten(Unwritten { since: LogIndex(since), scope });
+    txn
+}
+
+impl Leader {
+    fn new() -> Self {
+        Self { turns: Turns::new(LogIndex(0)), now_ms: 0, log: Vec::new(), lag: 0 }
+    }
+
+    fn send(&mut self, name: &'static str, txn: PackedTxn) {
+        self.send_body(name, Body::Commit(txn.into_commit(MapName::default()).unwrap().into()));
+    }
+
+    fn send_body(&mut self, name: &'static str, body: Body) {
+        self.propose(Proposal::new(name, body, Some(NodeId(2)), self.now_ms + 9000));
+        self.pass(0);
+    }
+
+    fn propose(&mut self, proposal: Proposal<&'static str>) {
+        let index = LogIndex(self.log.len() as u64 + 1);
+        let Admitted { ticket, body, holds_expiry } = match self.turns.admit(self.now_ms, index, proposal) {
+            Ok(admitted) => admitted,
+            Err(held) => return self.turns.hold(*held),
+        };
+        let fails = matches!(&body, Body::Commit(commit) if commit.unwritten.is_some());
+        self.log.push([ticket, if holds_expiry { "*" } else { "" }, if fails { "!" } else { "" }].concat());
+        let command = Command { stamped_time_ms: None, trace: None, body };
+        self.turns.proposed(index, &command.body, &command.encode());
+    }
+
+    fn pass(&mut self, ms: u64) {
+        self.now_ms += ms;
+        while let released = self.turns.take_released(self.now_ms, LogIndex(self.log.len() as u64 - self.lag))
+            && !released.is_empty()
+        {
+            released.into_iter().for_each(|proposal| self.propose(proposal));
+        }
+    }
+
+    fn log(&self) -> String {
+        self.log.join(" ")
+    }
+}
+
+#[test]
+fn a_turn_holds_the_writes_of_its_keys_and_lets_them_pass_before_anything_expires() {
+    let mut leader = Leader::new();
+    leader.send("begin", begin(1, keys("a")));
+    leader.send("a", delete("a"));
+    leader.send("b", delete("b"));
+    leader.send("end", in_turn(delete("a"), 1, TurnStep::End));
+    leader.send("later", delete("a"));
+    assert_eq!(leader.log(), "begin b* end* a* later");
+}
+
+#[test]
+fn turns_on_the_same_keys_follow_each_other_and_pass_no_held_write() {
+    let mut leader = Leader::new();
+    leader.send("first", begin(1, keys("a")));
+    leader.send("second", begin(2, keys("a b")));
+    leader.send("third", begin(3, keys("b")));
+    leader.send("apart", begin(4, keys("c")));
+    let mut staged = PackedTxn::default().into_commit(MapName::default()).unwrap();
+    staged.blocks = Blocks::Staged { stage: StageId(1), parts: 1, request_hash: 0 };
+    leader.send_body("staged", Body::Commit(staged.into()));
+    leader.send("last", begin(5, keys("d")));
+    [1, 4, 2, 3].into_iter().for_each(|id| leader.send("end", end(id)));
+    assert_eq!(leader.log(), "first apart* end* second* end* end* third* end* staged* last*");
+}
+
+#[test]
+fn overlapping_turns_cannot_stop_expiry_for_ever() {
+    let mut leader = Leader::new();
+    leader.send("first", begin(1, keys("a")));
+    leader.pass(60);
+    leader.send("second", begin(2, keys("b")));
+    leader.send("end", end(1));
+    leader.send("third", begin(3, keys("c")));
+    assert_eq!(leader.log(), "first second* end*");
+    leader.send("end", end(2));
+    assert_eq!(leader.log(), "first second* end* end* third");
+}
+
+#[test]
+fn after_a_long_turn_is_applied_owners_have_time_to_renew() {
+    let mut leader = Leader::new();
+    leader.send("begin", begin(1, keys("a")));
+    leader.pass(3000);
+    leader.lag = 1;
+    leader.send("end", end(1));
+    leader.pass(2000);
+    leader.lag = 0;
+    leader.pass(0);
+    leader.pass(499);
+    leader.send("renewal", delete("lock"));
+    leader.pass(1);
+    leader.send("later", delete("lock"));
+    assert_eq!(leader.log(), "begin end* renewal* later");
+}
+
+#[test]
+fn a_turn_ends_with_its_holder() {
+    let mut leader = Leader::new();
+    leader.send("begin", begin(1, keys("a")));
+    leader.send("a", delete("a"));
+    leader.pass(4000);
+    leader.send("alive", in_turn(PackedTxn::default(), 1, TurnStep::Continue));
+    leader.pass(TURN_SILENCE_MS_MAX - 1);
+    assert_eq!(leader.log(), "begin alive*");
+    leader.pass(1);
+    assert_eq!(leader.log(), "begin alive* a*");
+
+    let mut leader = Leader::new();
+    leader.send("begin", begin(1, keys("a")));
+    leader.turns.end_of_peer(0, NodeId(2));
+    leader.pass(0);
+    assert!(!leader.turns.is_active());
+}
+
+#[test]
+fn a_command_is_not_held_beyond_its_time() {
+    let mut leader = Leader::new();
+    leader.send("begin", begin(1, keys("a")));
+    leader.send("a", delete("a"));
+    assert!(leader.turns.take_overdue(8999).is_empty() && leader.turns.held_bytes() > 0);
+    assert_eq!(leader.turns.take_overdue(9000)[0].ticket, "a");
+    assert_eq!(leader.turns.held_bytes(), 0);
+}
+
+#[test]
+fn keys_are_unwritten_unless_a_later_entry_has_them() {
+    let (mut leader, mut range) = (Leader::new(), Scope::default());
+    range.add_range(&MapName::default(), &KeyRange { start: "a".into(), end: "c".into() });
+    leader.send("b", delete("b"));
+    leader.send("key", if_unwritten(0, keys("b")));
+    leader.send("range", if_unwritten(0, range.clone()));
+    leader.send("after-failures", if_unwritten(0, keys("own")));
+    leader.send("other", if_unwritten(0, keys("c")));
+    leader.send("since", if_unwritten(1, range));
+    assert_eq!(leader.log(), "b key! range! after-failures other since");
+}
+
+#[test]
+fn what_the_leader_has_forgotten_counts_as_written_except_in_a_turn() {
+    let mut leader = Leader::new();
+    leader.send("begin", begin(1, keys("a")));
+    (0..5000).for_each(|_| leader.send("b", delete("b")));
+    leader.send("more", in_turn(if_unwritten(1, keys("a c")), 1, TurnStep::Continue));
+    leader.send("earlier", in_turn(if_unwritten(0, keys("a")), 1, TurnStep::Continue));
+    leader.send("without", if_unwritten(1, keys("a")));
+    leader.send("within", in_turn(if_unwritten(1, keys("a")), 1, TurnStep::Continue));
+    assert_eq!(leader.log[5001..], ["more*!", "earlier*!", "without*!", "within*"]);
+}
+
+#[test]
+fn a_turn_notices_that_another_one_has_written_beyond_its_keys() {
+    let mut leader = Leader::new();
+    leader.send("one", begin(1, keys("a")));
+    leader.send("other", begin(2, keys("b")));
+    leader.send("beyond", in_turn(delete("a"), 2, TurnStep::End));
+    leader.send("end", in_turn(if_unwritten(1, keys("a")), 1, TurnStep::End));
+    assert_eq!(leader.log(), "one other* beyond* end*!");
+}
