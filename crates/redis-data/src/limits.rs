@@ -223,6 +223,34 @@ impl ReplyLimit {
     }
 }
 
+/// The limit that an error reports, if any. Errors pass through scripts and other servers as text, so only that can tell.
+pub fn exceeded_by(error: &str) -> Option<&'static str> {
+    const UNIT: &str = "ERR a command, script or transaction can ";
+    /// How an error starts, what else it contains, and the limit.
+    const LIMITS: [(&str, &str, &str); 16] = [
+        ("OOM ", "disk", "disk space"),
+        ("OOM ", "", "memory"),
+        (UNIT, "can write up to", "size of a write"),
+        (UNIT, "can use up to", "keys of a write"),
+        (UNIT, "can move or rewrite", "size of changes"),
+        (UNIT, "of arguments", "size of arguments"),
+        (UNIT, "", "memory"),
+        ("ERR string exceeds maximum allowed size", "", "size of a value"),
+        ("ERR the reply is too large", "", "size of a reply"),
+        ("ERR the key has ", "", "size of a key"),
+        ("ERR a script is limited to ", "", "size of a script"),
+        ("ERR the script ran for more than ", "", "time of a script"),
+        ("ERR ", "; the script has changed nothing", "size of a script's data"),
+        ("ERR a command can wait for up to ", "", "keys of a blocking command"),
+        ("ERR ", ", but the limit is ", "size of a request"),
+        ("ERR ", " until all servers", "unfinished upgrade"),
+    ];
+    LIMITS
+        .iter()
+        .find(|(start, part, _)| error.starts_with(start) && error.contains(part))
+        .map(|found| found.2)
+}
+
 /// The advice to raise the setting, unless it is at its highest.
 fn raise_above(write_bytes_max: usize) -> Option<String> {
     (write_bytes_max < WRITE_BYTES_CEILING)
@@ -231,4 +259,29 @@ fn raise_above(write_bytes_max: usize) -> Option<String> {
 
 fn unit_too_large(limit: &str) -> Refusal {
     Refusal(format!("ERR a command, script or transaction can {limit}: nothing was changed").into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::refusal::{NO_QUEUES, OUT_OF_MEMORY, SYNTAX, WRONG_TYPE};
+
+    #[test]
+    fn the_error_of_each_limit_is_recognized() {
+        let limits = Limits::default();
+        for (refusal, limit) in [
+            (limits.value_too_large(), Some("size of a value")),
+            (limits.write_too_large(), Some("size of a write")),
+            (limits.check_keys(usize::MAX).unwrap_err(), Some("keys of a write")),
+            (limits.check_held(usize::MAX, false).unwrap_err(), Some("size of changes")),
+            (limits.request_too_large(), Some("size of arguments")),
+            (limits.reply().refusal(), Some("size of a reply")),
+            (OUT_OF_MEMORY, Some("memory")),
+            (NO_QUEUES, Some("unfinished upgrade")),
+            (SYNTAX, None),
+            (WRONG_TYPE, None),
+        ] {
+            assert_eq!(exceeded_by(&refusal.0), limit, "{refusal:?}");
+        }
+    }
 }

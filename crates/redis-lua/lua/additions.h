@@ -57,3 +57,13 @@ static inline size_t hash_end(const char *text, size_t length, unsigned int *has
   *hash = (unsigned int)state;
   return length;
 }
+
+/* The generator of POSIX's lrand48, which Redis uses. Returns a number from 0 to below 1. */
+static inline lua_Number next_random(lua_State *L) {
+  G(L)->random_state = (G(L)->random_state * UINT64_C(0x5deece66d) + 11) & UINT64_C(0xffffffffffff);
+  return (lua_Number)((G(L)->random_state >> 17) % INT32_MAX) / INT32_MAX;
+}
+
+static inline void seed_random(lua_State *L, int seed) {
+  G(L)->random_state = (uint64_t)(uint32_t)seed << 16 | 0x330e;
+}

@@ -1,5 +1,6 @@
-//! All changes to Lua 5.1, each with its reason. `build.rs` applies them. They call the functions in `additions.h`. The
-//! *hook* is the callback in which `src/budget.rs` stops a script that takes too much time or memory.
+//! All changes to Lua 5.1, each with its reason. `build.rs` applies them. They call the functions in `additions.h` and
+//! `runs.h`. The *hook* is the callback in which `src/budget.rs` stops a script that takes too much time or
+//! memory.
 
 /// The range checks of `unpack` and of tables rely on signed overflow, so it must wrap (CVE-2025-46817).
 pub(crate) const COMPILER_FLAG: &str = "-fwrapv";
@@ -19,10 +20,25 @@ pub(crate) const EDITS: &[(&str, &str, &str)] = &[
     ("llex.c", "count++;", "if (++count > (1 << 20)) luaX_lexerror(ls, \"long string delimiter is too long\", 0);"),
 
     // The functions of `additions.h`, and their state in each engine.
-    ("lstate.h", "} global_State;", "time_t checked_at; size_t unchecked_bytes; int is_out_of_memory; $0"),
-    ("lstate.h", "#include \"lua.h\"", "#include <time.h>\n$0"),
+    ("lstate.h", "} global_State;", "time_t checked_at; size_t unchecked_bytes; int is_out_of_memory, is_changed; uint64_t random_state; $0"),
+    ("lstate.h", "#include \"lua.h\"", "#include <stdint.h>\n#include <time.h>\n$0"),
     ("lstate.h", "#endif", "#include \"additions.h\"\n$0"),
-    ("lstate.c", "g->gcdept = 0;", "$0 g->checked_at = 0; g->unchecked_bytes = 0; g->is_out_of_memory = 0;"),
+    ("lstate.c", "g->gcdept = 0;", "$0 g->checked_at = 0; g->unchecked_bytes = 0; g->is_out_of_memory = 0; g->is_changed = 0; g->random_state = 0;"),
+
+    // Lua takes its random numbers from the C library, where all threads share one generator.
+    ("lmathlib.c", "#include \"lauxlib.h\"", "$0\n#include \"lstate.h\""),
+    ("lmathlib.c", "(lua_Number)(rand()%RAND_MAX) / (lua_Number)RAND_MAX", "next_random(L)"),
+    ("lmathlib.c", "srand(luaL_checkint", "seed_random(L, luaL_checkint"),
+
+    // An engine notes when a script changes a library, a global variable or an environment. It is not used again then.
+    ("lbaselib.c", "#include \"lualib.h\"", "$0\n#include \"lstate.h\"\n#include \"runs.h\""),
+    ("lbaselib.c", "/* set global _G */", "register_run_functions(L); $0"),
+    ("lbaselib.c", "static int luaB_setfenv (lua_State *L) {", "$0 G(L)->is_changed = 1;"),
+    ("lobject.h", "struct Table *metatable;\n  TValue *array;", "lu_byte is_watched; $0"),
+    ("ltable.c", "t->metatable = NULL;", "$0 t->is_watched = 0;"),
+    ("ltable.c", "TValue *luaH_set (lua_State *L, Table *t, const TValue *key) {", "$0 G(L)->is_changed |= t->is_watched;"),
+    ("ltable.c", "TValue *luaH_setnum (lua_State *L, Table *t, int key) {", "$0 G(L)->is_changed |= t->is_watched;"),
+    ("lapi.c", "hvalue(obj)->metatable = mt;", "$0 G(L)->is_changed |= hvalue(obj)->is_watched;"),
 
     // Lua hashes only 32 bytes of a string. Long strings that differ little would collide, and take quadratic time.
     ("lstring.c", "step = (l>>5)+1;", "step = 1;"),

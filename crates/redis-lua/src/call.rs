@@ -24,7 +24,7 @@ pub struct Script {
 }
 
 /// The SHA-1 hash of a script in hexadecimal, which clients use as its name.
-pub(super) fn hash(source: &[u8]) -> String {
+pub fn hash(source: &[u8]) -> String {
     let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, source);
     let digits = digest.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
     digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
-use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value};
+use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value, Variadic};
 use raftmap_redis_data::draft::Draft;
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;
@@ -25,6 +25,8 @@ use super::{bits, budget, host, json, pack, structs};
 /// The maximum number of engines that a thread keeps, and the memory that each may use between runs.
 const KEPT_MAX: usize = 32;
 const KEPT_BYTES_MAX: usize = 1 << 20;
+/// So much of a message of `redis.log` is logged.
+const LOG_BYTES_MAX: usize = 4096;
 
 thread_local! {
     /// The engines of earlier batches, the latest one last.
@@ -33,9 +35,8 @@ thread_local! {
 
 /// Runs the scripts of consecutive requests on the current thread, which may block.
 ///
-/// A script never sees what another script or another user has left in an engine. But creating one and compiling the
-/// script take much longer than most scripts run, so the runs of one script by one user share it. If they have changed a
-/// library or a global variable, the next batch gets a new one.
+/// A run never sees what another one has left in an engine. But creating one and compiling the script take much longer
+/// than most scripts run, so the runs of one script by one user share it, until one changes a library or a global variable.
 pub struct Interpreter {
     engines: Vec<Loaded>,
 }
@@ -45,14 +46,11 @@ struct Loaded {
     of: (Arc<Script>, Arc<dyn Any>),
     script: Function,
     lua: Lua,
-    /// Whether it has run in this batch.
-    is_used: bool,
 }
 
 impl Interpreter {
     /// Takes the engines that this thread has kept. It gets them back on drop.
     pub fn of_this_thread() -> Self {
-        drop_changed_engines();
         Self { engines: KEPT.take() }
     }
 
@@ -74,9 +72,10 @@ impl Interpreter {
         let result = host::with_script(draft, host, (call, needs_undo), run)?;
         let is_small = || loaded.lua.used_memory() <= KEPT_BYTES_MAX;
         // A stop can leave an engine that fails at every instruction.
-        if budget::stopped().is_none() && (is_small() || (loaded.lua.gc_collect().is_ok() && is_small())) {
+        let is_as_new = budget::stopped().is_none() && !is_changed(&loaded.lua);
+        if is_as_new && (is_small() || (loaded.lua.gc_collect().is_ok() && is_small())) {
             self.engines.drain(..(self.engines.len() + 1).saturating_sub(KEPT_MAX));
-            self.engines.push(Loaded { is_used: true, ..loaded });
+            self.engines.push(loaded);
         }
         Ok(result)
     }
@@ -92,7 +91,7 @@ impl Interpreter {
             return Ok(loaded);
         }
         let (lua, of) = (engine().map_err(no_engine)?, (Arc::clone(&call.script), user));
-        Ok(Loaded { of, script: compile(&lua, &call.script.code)?, lua, is_used: false })
+        Ok(Loaded { of, script: compile(&lua, &call.script.code)?, lua })
     }
 }
 
@@ -102,14 +101,31 @@ impl Drop for Interpreter {
     }
 }
 
-/// Checks the engines of this thread that have run since the last call. Call it while no client waits for the thread.
-pub(super) fn drop_changed_engines() {
-    let is_as_new =
-        |Loaded { lua, script, .. }: &Loaded| lua.named_registry_value::<Function>("is_as_new")?.call(script);
-    KEPT.with_borrow_mut(|engines| {
-        engines
-            .retain_mut(|loaded| !std::mem::take(&mut loaded.is_used) || is_as_new(loaded).unwrap_or(false));
-    });
+/// Whether the last run has changed something in an engine that the next one would see.
+fn is_changed(lua: &Lua) -> bool {
+    lua.named_registry_value::<Function>("raftmap_is_changed")
+        .and_then(|check| check.call(()))
+        .unwrap_or(true)
+}
+
+/// `redis.log`. Any user can call it in a loop, so its lines are for debugging only.
+fn log(lua: &Lua, (level, words): (u8, Variadic<Value>)) -> mlua::Result<()> {
+    const LEVEL_MAX: u8 = 3;
+    if level > LEVEL_MAX || words.is_empty() {
+        return Err(mlua::Error::runtime("redis.log() requires a level and a message"));
+    }
+    if tracing::enabled!(tracing::Level::DEBUG) {
+        let mut text = Vec::new();
+        for word in words.into_iter().filter_map(|word| lua.coerce_string(word).ok().flatten()) {
+            text.extend(word.as_bytes().iter().chain(b" ").take(LOG_BYTES_MAX - text.len()));
+        }
+        tracing::debug!(
+            level,
+            text = String::from_utf8_lossy(&text).trim_end(),
+            "a script has called redis.log"
+        );
+    }
+    Ok(())
 }
 
 fn failed(call: &Call, message: &str) -> Reply {
@@ -178,7 +194,7 @@ fn reply_of(lua: &Lua, script: &Function, call: &Call) -> mlua::Result<Reply> {
         globals.raw_set("ARGV", strings(&call.arguments)?)
     })?;
     let run: Function = lua.named_registry_value("run")?;
-    let (is_done, value): (bool, Value) = run.call(script)?;
+    let (is_done, value): (bool, Value) = run.call((script, fastrand::u64(..1 << 48)))?;
     if is_done {
         return to_reply(&value, 0, &mut 0);
     }
@@ -224,6 +240,7 @@ pub(super) fn engine() -> mlua::Result<Lua> {
     redis.raw_set("stop", lua.create_function(|_, reason: String| Err::<(), _>(budget::stop(&reason)))?)?;
     redis.raw_set("may_run", lua.create_function(host::may_run)?)?;
     redis.raw_set("sha1hex", lua.create_function(|_, text: LuaString| Ok(hash(&text.as_bytes())))?)?;
+    redis.raw_set("log", lua.create_function(log)?)?;
     globals.raw_set("redis", redis)?;
     globals.raw_set("cjson", json::library(&lua)?)?;
     globals.raw_set("cmsgpack", pack::library(&lua)?)?;
@@ -233,9 +250,9 @@ pub(super) fn engine() -> mlua::Result<Lua> {
     let began = Instant::now();
     os.raw_set("clock", lua.create_function(move |_, ()| Ok(began.elapsed().as_secs_f64()))?)?;
     globals.raw_set("os", os)?;
-    let (run, is_as_new): (Function, Function) =
-        lua.load(prelude(&lua)?).set_mode(ChunkMode::Binary).call(())?;
+    let [watch, begin] =
+        ["raftmap_watch", "raftmap_begin"].map(|name| lua.named_registry_value::<Function>(name));
+    let run: Function = lua.load(prelude(&lua)?).set_mode(ChunkMode::Binary).call((watch?, begin?))?;
     lua.set_named_registry_value("run", run)?;
-    lua.set_named_registry_value("is_as_new", is_as_new)?;
     Ok(lua)
 }

@@ -108,8 +108,12 @@ pub(super) fn run_command(lua: &Lua, arguments: Arguments) -> mlua::Result<Value
     });
     budget::check()?;
     let reply = outcome.unwrap_or_else(|refusal| Reply::Error(refusal.0));
-    let version = RUNNING.with_borrow(|running| running.as_ref().map_or(Version::Two, |it| it.version));
-    build(lua, reply.bytes(), || from_reply(lua, &reply, version))
+    build(lua, reply.bytes(), || from_reply(lua, &reply, version()))
+}
+
+/// The protocol version that the running script has chosen.
+pub(super) fn version() -> Version {
+    RUNNING.with_borrow(|running| running.as_ref().map_or(Version::Two, |it| it.version))
 }
 
 /// `redis.setresp`.

@@ -66,7 +66,7 @@ impl Writer<'_> {
             Value::Nil => self.out.extend(b"null"),
             value if *value == Value::NULL => self.out.extend(b"null"),
             Value::Boolean(is_true) => self.out.extend(is_true.to_string().bytes()),
-            Value::Integer(number) => self.out.extend(number.to_string().bytes()),
+            Value::Integer(number) => self.put_integer(*number)?,
             Value::Number(number) => self.put_number(*number)?,
             Value::String(text) => put_text(&mut self.out, &text.as_bytes())?,
             Value::Table(_) if depth >= self.settings.encode_depth_max => {
@@ -76,6 +76,17 @@ impl Writer<'_> {
             other => return refused(&format!("{}: type not supported", other.type_name())),
         }
         Ok(())
+    }
+
+    /// As in Redis, an integer with more digits than the settings allow is rounded.
+    fn put_integer(&mut self, number: i64) -> mlua::Result<()> {
+        let text = number.to_string();
+        if text.len() <= self.settings.digits {
+            self.out.extend(text.bytes());
+            return Ok(());
+        }
+        #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]
+        self.put_number(number as f64)
     }
 
     fn put_number(&mut self, number: f64) -> mlua::Result<()> {
@@ -131,8 +142,11 @@ impl Writer<'_> {
             }
             match key {
                 Value::String(key) => put_text(&mut self.out, &key.as_bytes())?,
-                Value::Integer(key) => put_text(&mut self.out, key.to_string().as_bytes())?,
-                Value::Number(key) => put_text(&mut self.out, general(key, self.settings.digits).as_bytes())?,
+                Value::Integer(_) | Value::Number(_) => {
+                    self.out.push(b'"');
+                    self.put(&key, depth)?;
+                    self.out.push(b'"');
+                }
                 _ => return refused("table: table key must be a number or string"),
             }
             self.out.push(b':');

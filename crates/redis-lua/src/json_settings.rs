@@ -87,7 +87,7 @@ fn number(setting: &mut usize, argument: Option<&Value>, min: usize, max: usize)
     Ok(Value::Number(*setting as f64))
 }
 
-fn invalid_numbers(setting: &mut InvalidNumbers, argument: Option<&Value>) -> mlua::Result<Value> {
+fn invalid_numbers(lua: &Lua, setting: &mut InvalidNumbers, argument: Option<&Value>) -> mlua::Result<Value> {
     match argument {
         Some(Value::String(text)) if text.as_bytes()[..] == *b"null" => *setting = InvalidNumbers::Null,
         None | Some(Value::Nil) => {}
@@ -100,40 +100,40 @@ fn invalid_numbers(setting: &mut InvalidNumbers, argument: Option<&Value>) -> ml
     Ok(match setting {
         InvalidNumbers::Refuse => Value::Boolean(false),
         InvalidNumbers::Write => Value::Boolean(true),
-        InvalidNumbers::Null => Value::NULL,
+        InvalidNumbers::Null => Value::String(lua.create_string("null")?),
     })
 }
 
-type Setter = fn(&mut JsonSettings, &[Value]) -> mlua::Result<Vec<Value>>;
+type Setter = fn(&Lua, &mut JsonSettings, &[Value]) -> mlua::Result<Vec<Value>>;
 
 /// The functions that change settings. Each returns the current values.
 const SETTERS: [(&str, Setter); 8] = [
-    ("encode_sparse_array", |settings, arguments| {
+    ("encode_sparse_array", |_, settings, arguments| {
         Ok(vec![
             switch(&mut settings.converts_sparse, arguments.first())?,
             number(&mut settings.sparse_ratio, arguments.get(1), 0, SPARSE_MAX)?,
             number(&mut settings.sparse_from, arguments.get(2), 0, SPARSE_MAX)?,
         ])
     }),
-    ("encode_max_depth", |settings, arguments| {
+    ("encode_max_depth", |_, settings, arguments| {
         Ok(vec![number(&mut settings.encode_depth_max, arguments.first(), 1, DEPTH_MAX)?])
     }),
-    ("decode_max_depth", |settings, arguments| {
+    ("decode_max_depth", |_, settings, arguments| {
         Ok(vec![number(&mut settings.decode_depth_max, arguments.first(), 1, DEPTH_MAX)?])
     }),
-    ("encode_number_precision", |settings, arguments| {
+    ("encode_number_precision", |_, settings, arguments| {
         Ok(vec![number(&mut settings.digits, arguments.first(), 1, 17)?])
     }),
-    ("encode_keep_buffer", |settings, arguments| {
+    ("encode_keep_buffer", |_, settings, arguments| {
         Ok(vec![switch(&mut settings.keeps_buffer, arguments.first())?])
     }),
-    ("encode_invalid_numbers", |settings, arguments| {
-        Ok(vec![invalid_numbers(&mut settings.invalid_numbers, arguments.first())?])
+    ("encode_invalid_numbers", |lua, settings, arguments| {
+        Ok(vec![invalid_numbers(lua, &mut settings.invalid_numbers, arguments.first())?])
     }),
-    ("decode_invalid_numbers", |settings, arguments| {
+    ("decode_invalid_numbers", |_, settings, arguments| {
         Ok(vec![switch(&mut settings.decodes_invalid_numbers, arguments.first())?])
     }),
-    ("decode_array_with_array_mt", |settings, arguments| {
+    ("decode_array_with_array_mt", |_, settings, arguments| {
         Ok(vec![switch(&mut settings.marks_lists, arguments.first())?])
     }),
 ];
@@ -144,9 +144,9 @@ pub(super) fn functions(
 ) -> mlua::Result<Vec<(&'static str, Function)>> {
     let function = |(name, set): (&'static str, Setter)| {
         let settings = Rc::clone(settings);
-        let function = lua.create_function(move |_, arguments: MultiValue| {
+        let function = lua.create_function(move |lua, arguments: MultiValue| {
             let arguments: Vec<Value> = arguments.into_iter().collect();
-            set(&mut settings.borrow_mut(), &arguments).map(MultiValue::from_iter)
+            set(lua, &mut settings.borrow_mut(), &arguments).map(MultiValue::from_iter)
         })?;
         Ok((name, function))
     };

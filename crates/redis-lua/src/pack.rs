@@ -19,25 +19,29 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         values.iter().try_for_each(|value| encode(&mut out, value, 0))?;
         build(lua, out.len(), || lua.create_string(out))
     })?;
-    let unpack = lua.create_function(|lua, text: mlua::LuaString| {
-        let text = text.as_bytes();
-        let (mut rest, mut all) = (&text[..], Vec::new());
-        while !rest.is_empty() {
-            push_result(&mut all, build(lua, rest.len(), || decode(lua, &mut rest, 0))?)?;
-        }
-        Ok(MultiValue::from_iter(all))
-    })?;
+    let unpack = lua.create_function(|lua, text: mlua::LuaString| unpack_all(lua, &text.as_bytes()))?;
     let unpack_one = lua.create_function(|lua, (text, offset): (mlua::LuaString, Option<i64>)| {
         unpack_some(lua, &text.as_bytes(), 1, offset.unwrap_or(0))
     })?;
     let unpack_limit =
         lua.create_function(|lua, (text, limit, offset): (mlua::LuaString, i64, Option<i64>)| {
-            unpack_some(lua, &text.as_bytes(), limit, offset.unwrap_or(0))
+            match (limit, offset.unwrap_or(0)) {
+                (0, 0) => unpack_all(lua, &text.as_bytes()),
+                (limit, offset) => unpack_some(lua, &text.as_bytes(), limit, offset),
+            }
         })?;
     table(
         lua,
         [("pack", pack), ("unpack", unpack), ("unpack_one", unpack_one), ("unpack_limit", unpack_limit)],
     )
+}
+
+fn unpack_all(lua: &Lua, mut rest: &[u8]) -> mlua::Result<MultiValue> {
+    let mut all = Vec::new();
+    while !rest.is_empty() {
+        push_result(&mut all, build(lua, rest.len(), || decode(lua, &mut rest, 0))?)?;
+    }
+    Ok(MultiValue::from_iter(all))
 }
 
 /// Decodes up to `limit` values from an offset. The first result is the offset to continue from, or -1 at the end.
@@ -88,10 +92,8 @@ fn encode(out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
     match value {
         Value::Boolean(is_true) => out.push(if *is_true { 0xc3 } else { 0xc2 }),
         Value::Integer(number) => put_integer(out, *number),
-        #[expect(clippy::cast_possible_truncation, reason = "the range is checked")]
-        Value::Number(number) if number.fract() == 0.0 && number.abs() < 9e18 => {
-            put_integer(out, *number as i64)
-        }
+        // All other whole numbers that fit 64 bits are integers to `mlua`.
+        Value::Number(number) if *number == 0.0 => put_integer(out, 0),
         Value::Number(number) => put_float(out, *number),
         Value::String(text) => {
             put_length(out, text.as_bytes().len(), (0xa0, 32), [Some(0xd9), Some(0xda), Some(0xdb)])?;
@@ -194,7 +196,8 @@ fn decode(lua: &Lua, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
             let length = length(rest, 1 << if kind < 0xd9 { kind - 0xc4 } else { kind - 0xd9 })?;
             text(rest, length)
         }
-        0xcc..=0xcf => Ok(Value::Number(unsigned(rest, 1 << (kind - 0xcc))? as f64)),
+        // As in Redis, those from 2⁶³ on become negative.
+        0xcc..=0xcf => Ok(Value::Number(unsigned(rest, 1 << (kind - 0xcc))?.cast_signed() as f64)),
         0xd0..=0xd3 => signed(rest, 1 << (kind - 0xd0)),
         0xca => Ok(Value::Number(f32::from_bits(u32::try_from(unsigned(rest, 4)?).unwrap_or(0)).into())),
         0xcb => Ok(Value::Number(f64::from_bits(unsigned(rest, 8)?))),

@@ -1,4 +1,5 @@
 -- Runs in each new engine, and removes what scripts must not use. Redis has a modified Lua for the same purpose.
+local watch, begin = ...
 local raw, protocol, may_run, stop = redis.raw, redis.protocol, redis.may_run, redis.stop
 local protected, handled, resume, compile = pcall, xpcall, coroutine.resume, loadstring
 local byte, find, match, gmatch, gsub = string.byte, string.find, string.match, string.gmatch, string.gsub
@@ -73,7 +74,6 @@ function redis.acl_check_cmd(...)
     return is_allowed
 end
 redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = '7.2.0', 0x00070200
-function redis.log() end
 redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
 redis.REPL_NONE, redis.REPL_AOF, redis.REPL_SLAVE, redis.REPL_REPLICA, redis.REPL_ALL = 0, 1, 2, 2, 3
 function loadstring(text, name)
@@ -107,34 +107,18 @@ local function with_line(reason)
     end
     return text
 end
--- The tables that a script can reach and change, each with its metatable, a copy of it, and its size.
-local next, rawset, rawequal, getmetatable, getfenv = next, rawset, rawequal, getmetatable, getfenv
-local globals, tables = _G, {}
-local function remember(original)
-    if type(original) ~= 'table' or tables[original] then return end
-    local copy, size = {}, 0
-    tables[original] = {getmetatable(original), copy}
-    for name, value in next, original do
-        copy[name], size = value, size + 1
-        remember(value)
-    end
-    tables[original][3] = size
-    remember(getmetatable(original))
+-- Watches all tables that a script can reach, so that the engine is replaced if it changes one.
+local watched = {}
+local function watch_all(value)
+    if type(value) ~= 'table' or watched[value] then return end
+    watched[value] = true
+    watch(value)
+    for _, inner in next, value do watch_all(inner) end
+    watch_all(getmetatable(value))
 end
-remember(globals)
-remember(getmetatable(''))
-local function is_as_new(script)
-    -- No time limit applies here, so nothing may call a metamethod.
-    rawset(globals, 'KEYS', nil)
-    rawset(globals, 'ARGV', nil)
-    for original, known in next, tables do
-        local copy, size = known[2], 0
-        for name, value in next, original do
-            if not rawequal(copy[name], value) then return false end
-            size = size + 1
-        end
-        if size ~= known[3] or not rawequal(getmetatable(original), known[1]) then return false end
-    end
-    return rawequal(getfenv(script), globals) and rawequal(getfenv(0), globals)
+watch_all(_G)
+watch_all(getmetatable(''))
+return function(script, random_state)
+    begin(random_state)
+    return handled(script, with_line)
 end
-return function(script) return handled(script, with_line) end, is_as_new

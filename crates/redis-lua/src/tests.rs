@@ -138,6 +138,31 @@ fn structs_have_the_layout_of_redis() {
 }
 
 #[test]
+fn large_numbers_are_encoded_and_decoded_as_in_redis() {
+    assert_values(&[
+        (
+            "cjson.encode({99999999999999, 123456789012345, 1e15})",
+            "[99999999999999,1.2345678901234e+14,1e+15]",
+        ),
+        ("cjson.encode({[1700000000000001] = -12345678901234})", r#"{"1.7e+15":-12345678901234}"#),
+        ("cjson.encode_number_precision(3) and cjson.encode({999, -999, 1234})", "[999,-999,1.23e+03]"),
+        ("cjson.encode_invalid_numbers('null')", "null"),
+        (r"cmsgpack.unpack('\207' .. ('\255'):rep(8))", "-1"),
+        ("cmsgpack.pack(-2^63, 2^63)", r"\xd3\x80\x00\x00\x00\x00\x00\x00\x00\xca_\x00\x00\x00"),
+        (r"table.concat({cmsgpack.unpack_limit('\1\2', 0)}, ' ')", "1 2"),
+    ]);
+}
+
+#[test]
+fn typed_replies_are_recognized_by_their_fields() {
+    assert_values(&[
+        ("{big_number = '12345678901234567890'}", "12345678901234567890"),
+        ("{verbatim_string = {format = 'txt', string = 'a'}}", "a"),
+        ("{err = 1, ok = 2, double = '3', big_number = '4'}", "4"),
+    ]);
+}
+
+#[test]
 fn bit_operations_round_their_arguments() {
     assert_values(&[(
         "table.concat({bit.tobit(1.5), bit.tobit(2.5), bit.tobit(-1.5), bit.tobit(0.7)}, ' ')",

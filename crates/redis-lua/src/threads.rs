@@ -5,8 +5,6 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use super::engine::drop_changed_engines;
-
 /// Lua's C code is recursive, and a stack overflow would end the server. It nests up to 200 calls of about 10 KiB, and
 /// `prelude.lua` limits the recursion of patterns. Only the pages that a script uses take memory.
 const STACK_BYTES: usize = 32 << 20;
@@ -46,7 +44,6 @@ fn serve(mut work: Work) {
         let done = work();
         idle().push((id, sender.clone()));
         done();
-        drop_changed_engines();
         work = loop {
             match receiver.recv_timeout(IDLE_TIMEOUT) {
                 Ok(work) => break work,

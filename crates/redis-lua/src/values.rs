@@ -5,8 +5,8 @@ use mlua::{Lua, Value};
 use raftmap_redis_data::number::format_double;
 use raftmap_redis_data::reply::{Reply, Version};
 
-use super::budget;
 use super::tables::sequence;
+use super::{budget, host};
 
 /// The maximum nesting depth of a reply. It is needed because a table can contain itself.
 const DEPTH_MAX: usize = 100;
@@ -73,19 +73,23 @@ pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::
     let reply = counted(reply, bytes)?;
     Ok(match value {
         Value::Boolean(true) => Reply::Integer(1),
+        Value::Boolean(false) if host::version() == Version::Three => Reply::Integer(0),
         Value::Integer(number) => Reply::Integer(*number),
         #[expect(clippy::cast_possible_truncation, reason = "as Redis does")]
         Value::Number(number) => Reply::Integer(*number as i64),
         Value::Table(_) if depth >= DEPTH_MAX => Reply::Error("ERR reached lua stack limit".into()),
         Value::Table(table) => {
-            if let Ok(Some(error)) = table.raw_get::<Option<mlua::LuaString>>("err") {
+            if let Value::String(error) = table.raw_get("err")? {
                 return counted(Reply::Error(error.to_string_lossy().into()), bytes);
             }
-            if let Ok(Some(status)) = table.raw_get::<Option<mlua::LuaString>>("ok") {
+            if let Value::String(status) = table.raw_get("ok")? {
                 return counted(Reply::Status(status.to_string_lossy().into()), bytes);
             }
-            if let Ok(Some(number)) = table.raw_get::<Option<f64>>("double") {
-                return Ok(Reply::Double(number));
+            if matches!(table.raw_get::<Value>("double")?, Value::Integer(_) | Value::Number(_)) {
+                return table.raw_get("double").map(Reply::Double);
+            }
+            if let Some(text) = typed_text(table)? {
+                return to_reply(&text, depth + 1, bytes);
             }
             if let Ok(Some(set)) = table.raw_get::<Option<mlua::Table>>("set") {
                 let members = set.pairs::<Value, Value>().map(|pair| to_reply(&pair?.0, depth + 1, bytes));
@@ -109,6 +113,18 @@ pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::
         }
         _ => reply,
     })
+}
+
+/// The text of a big number or a verbatim string. It is returned as a plain string, as in protocol version 2.
+fn typed_text(table: &mlua::Table) -> mlua::Result<Option<Value>> {
+    let text = match (table.raw_get::<Value>("big_number")?, table.raw_get("verbatim_string")?) {
+        (digits @ Value::String(_), _) => digits,
+        (_, Value::Table(parts)) if parts.raw_get::<Value>("format")?.is_string() => {
+            parts.raw_get("string")?
+        }
+        _ => Value::Nil,
+    };
+    Ok(text.is_string().then_some(text))
 }
 
 fn counted(reply: Reply, bytes: &mut usize) -> mlua::Result<Reply> {

@@ -18,7 +18,7 @@
 //! |---|---|
 //! | `connection` | one client: its requests in order, transactions and subscriptions |
 //! | `run` | runs units in steps that many clients share, and lets blocked commands wait |
-//! | `relay` | forwards units to the leader, and shares subscribers and clients among all servers |
+//! | `relay` | forwards units to the leader, and shares subscribers, clients and scripts among all servers |
 //! | `server` | the state of the server and its cluster, and the commands that report it |
 //! | `unit` | units, and the operations of direct commands |
 //! | `pubsub` | published messages and keyspace notifications |
@@ -52,7 +52,6 @@ pub use raftmap_redis_data::collection::{Kind, SORTED_MEMBER_BYTES_MAX, encode_c
 pub use raftmap_redis_data::dump;
 use raftmap_redis_data::limits::Limits;
 pub use raftmap_redis_data::source::{DATABASES, map_of_database};
-use raftmap_redis_lua::Scripts;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
@@ -216,7 +215,6 @@ impl RedisPort {
             runner: Arc::clone(&runner),
             relay: Arc::clone(&relay),
             mesh: Arc::clone(&mesh),
-            scripts: Scripts::default(),
             password: options.password,
             stop: stop.clone(),
         });
@@ -232,7 +230,12 @@ impl RedisPort {
             port.run_while_open(async move { server.broker.run().await });
         }
         port.run_while_open(async move {
-            tokio::join!(server.cluster.follow(&server.broker), sample(&server.stats));
+            let cluster = &server.cluster;
+            tokio::join!(
+                cluster.follow(&server.broker),
+                cluster.primary_names.share(),
+                sample(&server.stats)
+            );
         });
         Ok(Self { port, drain_timeout })
     }

@@ -53,7 +53,7 @@ pub use self::port::http::takeover::{Duplex, Takeover};
 pub use self::port::memory::pools::{end_snapshots_before, guard_memory};
 pub use self::port::other_protocols::ConnectionAcceptor;
 #[doc(hidden)]
-pub use self::port::other_protocols::{AcceptedConnection, Io, RunningRequest};
+pub use self::port::other_protocols::{AcceptedConnection, Io, OverLimit, RunningRequest};
 #[doc(hidden)]
 pub use self::shared_port::SharedPort;
 #[doc(hidden)]

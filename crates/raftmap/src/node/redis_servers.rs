@@ -85,6 +85,15 @@ impl Node {
             sleep(POLL_INTERVAL).await;
         }
     }
+
+    /// If this server leads: how many other members have the log up to `index`, by default the commit index. Returns
+    /// that index and the number.
+    #[doc(hidden)]
+    pub async fn count_copies(&self, index: Option<LogIndex>) -> Option<(LogIndex, usize)> {
+        let status = self.replica_status().await.ok().filter(|it| it.raft.role == RoleName::Leader)?;
+        let index = index.unwrap_or(status.raft.commit);
+        Some((index, copies(&status, index)))
+    }
 }
 
 /// How many members besides the leader certainly have the log up to a committed index.

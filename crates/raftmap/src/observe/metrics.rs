@@ -164,6 +164,11 @@ pub const MORE_METRICS: &[Metric] = &[
         &[],
         "Stalled clients whose calls were cancelled, because others needed what they held",
     ),
+    counter(
+        "raftmap_redis_over_limit_total",
+        &[],
+        "Redis commands, scripts and transactions refused for a limit of size, time, memory or disk space",
+    ),
     gauge("raftmap_etcd_revision", &[], "Revision of the keys of etcd clients"),
     gauge("raftmap_etcd_compacted_revision", &[], "Oldest revision that they can read"),
     gauge("raftmap_etcd_keys", &[], "Their keys; falls gradually after a large delete"),

@@ -61,6 +61,17 @@ impl ClusterClock {
         }
     }
 
+    /// Microseconds since the Unix epoch, if cluster time is known.
+    #[doc(hidden)]
+    pub fn known_us(&self) -> Option<u64> {
+        let ahead_ms = Some(self.ahead_ms.load(Ordering::Relaxed)).filter(|ms| *ms != UNKNOWN)?;
+        Some(
+            u64::try_from(since_boot().as_micros())
+                .ok()?
+                .saturating_add_signed(ahead_ms.saturating_mul(1000)),
+        )
+    }
+
     pub(crate) fn set(&self, cluster_time_ms: Option<u64>) {
         let ahead_ms = cluster_time_ms
             .map(|time_ms| time_ms.cast_signed().saturating_sub(millis(since_boot()).cast_signed()));

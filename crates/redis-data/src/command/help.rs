@@ -11,7 +11,7 @@ const SUBCOMMANDS: [(&str, &str); 11] = [
     (
         "client",
         "ID; GETNAME; SETNAME name; SETINFO LIB-NAME|LIB-VER value; INFO; LIST [filter ...]; KILL address|filter ...; \
-         NO-EVICT ON|OFF; NO-TOUCH ON|OFF",
+         NO-EVICT ON|OFF; NO-TOUCH ON|OFF; REPLY ON|OFF|SKIP",
     ),
     ("cluster", "INFO; KEYSLOT key; MYID; NODES; SHARDS; SLOTS"),
     ("command", "COUNT; DOCS; INFO [name ...]; LIST"),

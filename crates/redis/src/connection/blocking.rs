@@ -13,7 +13,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::deliveries::{Popper, sleep_until};
+use super::deliveries::{Deliveries, Popper, sleep_until};
 use super::shared::Shared;
 use super::{Connection, ConnectionEnd, READ_BYTES};
 use crate::map::{Map, MapError};
@@ -105,7 +105,10 @@ impl Connection<'_> {
             };
         }
         self.is_closing |= reason == Some(Leave::Closing);
-        self.deliveries.add(map.database, undo, Popper::Command, io);
+        match self.muting.is_muted() {
+            true => Deliveries::discard(shared, map.database, undo),
+            false => self.deliveries.add(map.database, undo, Popper::Command, io),
+        }
         Ok(Ok(replies.swap_remove(0)))
     }
 
@@ -122,7 +125,7 @@ impl Connection<'_> {
                         return Leave::ClientIsGone;
                     }
                 }
-                () = self.deliveries.acknowledged() => self.deliveries.settle_first(self.shared),
+                () = self.deliveries.acknowledged() => self.deliveries.settle_due(self.shared),
                 _ = self.accepted.distrusted() => return Leave::ClientIsGone,
                 () = self.listed.entry.killed.cancelled() => return Leave::Closing,
                 () = self.shared.stop.cancelled() => return Leave::Closing,

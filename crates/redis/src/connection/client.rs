@@ -26,6 +26,10 @@ pub(super) fn client_name(name: &Bytes) -> Result<Bytes, Refusal> {
     Err(Refusal("ERR Client names cannot contain spaces, newlines or special characters.".into()))
 }
 
+fn is_on(switch: &[u8]) -> Result<bool, Refusal> {
+    if is(switch, "ON") || is(switch, "OFF") { Ok(is(switch, "ON")) } else { Err(SYNTAX) }
+}
+
 impl Connection<'_> {
     /// Shows the state of this connection to other clients.
     pub(super) fn report(&self) {
@@ -40,6 +44,7 @@ impl Connection<'_> {
             shard_channels: self.topics.names(TopicKind::Shard).len(),
             queued: self.queued.as_ref().map(|queued| queued.len()),
             watched: self.watched.len(),
+            switches: self.switches,
             last_command: self.last_command,
             active: Instant::now(),
         };
@@ -86,13 +91,21 @@ impl Connection<'_> {
                 }
                 Ok(OK)
             }
-            [_, switch] if is_one_of(&["NO-EVICT", "NO-TOUCH"]) => {
-                if is(switch, "ON") || is(switch, "OFF") {
-                    Ok(OK)
-                } else {
-                    Err(SYNTAX)
-                }
+            [_, switch] if is_one_of(&["NO-TOUCH"]) => {
+                self.switches.no_touch = is_on(switch)?;
+                Ok(OK)
             }
+            [_, switch] if is_one_of(&["NO-EVICT"]) => {
+                let is_on = is_on(switch)?;
+                if is_on && !is_operator {
+                    return Err(Refusal::new(
+                        "NOPERM CLIENT NO-EVICT needs the permission to write all keys",
+                    ));
+                }
+                self.switches.no_evict = is_on;
+                Ok(OK)
+            }
+            [_, mode @ ..] if is_one_of(&["REPLY"]) => self.muting.set(mode),
             _ => {
                 let name = String::from_utf8_lossy(&words[0]).into_owned();
                 Err(Refusal(format!("ERR CLIENT {name} is not supported with these arguments").into()))
@@ -151,6 +164,6 @@ impl Connection<'_> {
         let timeout_ms = if timeout_ms == 0 { u32::MAX } else { timeout_ms };
         let (wanted, timeout) =
             (usize::try_from(wanted).unwrap_or(0), Duration::from_millis(timeout_ms.into()));
-        Ok(self.shared.server.cluster.wait_for_copies(wanted, timeout).await)
+        Ok(self.shared.mesh.wait_for_copies(&self.shared.server.cluster, wanted, timeout).await)
     }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftmap::users::Rights;
 use raftmap_redis_data::command::{ConnectionCommand, Outcome, is};
-use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal, SYNTAX};
+use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal};
 use raftmap_redis_data::reply::{OK, Reply};
 use raftmap_redis_data::request::integer;
 use raftmap_redis_data::source::database_of;
-use raftmap_redis_lua as script;
 
 use super::Connection;
+use super::scripts::check_mode;
 use crate::map::scan::{self, KeyFilter};
 use crate::map::{MapError, databases};
 use crate::pubsub::TopicKind;
@@ -74,11 +74,11 @@ impl Connection<'_> {
             ConnectionCommand::Info => {
                 Ok(info::info(&self.shared.server, &self.shared.databases, &self.route, &words).await)
             }
-            ConnectionCommand::Script => self.script(&words),
+            ConnectionCommand::Script => Box::pin(self.script(&words)).await,
             // There are no functions to delete.
             ConnectionCommand::Function if is(&words[0], "FLUSH") => check_mode(&words[1..]).map(|()| OK),
             ConnectionCommand::Function => Err(Refusal("ERR functions are not supported: use EVAL".into())),
-            ConnectionCommand::Time => Ok(server::time()),
+            ConnectionCommand::Time => self.shared.server.clock.time().await,
             ConnectionCommand::Sentinel => {
                 self.shared.server.cluster.wait_for_start().await;
                 sentinel::sentinel(&words, &self.shared.server, &self.route)
@@ -151,35 +151,5 @@ impl Connection<'_> {
             _ => false,
         };
         Ok(if is_permitted { Ok(OK) } else { Err(NO_PERMISSION) })
-    }
-
-    fn script(&self, words: &[Bytes]) -> Outcome {
-        let scripts = &self.shared.scripts;
-        match words {
-            [load, source] if is(load, "LOAD") => {
-                script::check(source)?;
-                scripts.add(source).map(|script| Reply::text(script.hash.clone()))
-            }
-            [exists, hashes @ ..] if is(exists, "EXISTS") && !hashes.is_empty() => {
-                let is_known = |hash: &Bytes| Reply::bool(scripts.find(hash).is_some());
-                Ok(Reply::Array(hashes.iter().map(is_known).collect()))
-            }
-            [flush, mode @ ..] if is(flush, "FLUSH") => {
-                check_mode(mode)?;
-                scripts.forget_all();
-                Ok(OK)
-            }
-            [kill] if is(kill, "KILL") => Err(Refusal("NOTBUSY No scripts in execution right now.".into())),
-            _ => Err(SYNTAX),
-        }
-    }
-}
-
-/// Checks the argument of commands that delete everything: `ASYNC` or `SYNC`, which behave the same here.
-fn check_mode(words: &[Bytes]) -> Result<(), Refusal> {
-    match words {
-        [] => Ok(()),
-        [mode] if is(mode, "ASYNC") || is(mode, "SYNC") => Ok(()),
-        _ => Err(SYNTAX),
     }
 }

@@ -3,7 +3,8 @@
 //! Without a receipt, they count as delivered once they are written to the connection. With one, that takes the answer
 //! to a further request, an orderly close, or a time in which TCP would have given up without an acknowledgment. A client
 //! that could not record what it has got may drop it. So the request alone does not count, nor does a close after a loss
-//! of the leader.
+//! of the leader or after an error. If the server refuses a request, the receipts are left to their timers, which put the
+//! elements back.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,6 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftmap::front::Io;
 use socket2::{SockRef, TcpKeepalive};
+use tokio::io::Interest;
 use tokio::time::{Instant, sleep};
 
 use super::shared::Shared;
@@ -53,6 +55,11 @@ pub(super) struct Deliveries {
     arrived: usize,
     /// Whether the client has asked for further work since the last batch: by a script, or by a blocking command.
     has_asked_again: bool,
+    /// Whether a request of this batch was refused, and whether one has got another error.
+    is_refused: bool,
+    has_failed: bool,
+    /// Whether a request of the last batch has got an error.
+    last_has_failed: bool,
     /// Whether the connection has failed.
     pub(super) is_broken: bool,
     /// The term of the last reply with a receipt.
@@ -65,6 +72,21 @@ fn socket(io: &Io) -> SockRef<'_> {
     match io {
         Io::Left(socket) => socket.into(),
         Io::Right(tls) => tls.get_ref().0.into(),
+    }
+}
+
+/// Waits until the client has closed its connection, without reading from it.
+pub(super) async fn client_is_gone(io: &Io) {
+    const INTERVAL: Duration = Duration::from_secs(1);
+    let stream = match io {
+        Io::Left(socket) => socket,
+        Io::Right(tls) => tls.get_ref().0,
+    };
+    loop {
+        sleep(INTERVAL).await;
+        if !stream.ready(Interest::READABLE).await.is_ok_and(|ready| !ready.is_read_closed()) {
+            return;
+        }
     }
 }
 
@@ -92,10 +114,20 @@ impl Deliveries {
         self.unsent.extend(undo.map(|undo| (database, undo, popped_by)));
     }
 
+    /// Call this instead of [`Self::add`] if the client has asked for no reply. As in Redis, the item is gone.
+    pub(super) fn discard(shared: &Shared, database: usize, undo: Option<Undo>) {
+        if let (Some(Undo::Receipt(receipt)), Some(receipts)) = (undo, &shared.receipts) {
+            receipts.settle(database, receipt);
+        }
+    }
+
     /// Call this when all output is written.
     pub(super) fn written(&mut self, shared: &Shared) {
         for (database, undo, popped_by) in self.unsent.drain(..) {
-            if let Undo::Receipt(receipt) = undo {
+            // Libraries drop all replies of a pipeline if one is an error.
+            if let Undo::Receipt(receipt) = undo
+                && !self.is_refused
+            {
                 self.term = shared.server.cluster.term();
                 self.sent.push_back(Sent {
                     database,
@@ -107,12 +139,19 @@ impl Deliveries {
         }
     }
 
-    /// Waits until a written reply must have arrived. Then call [`Self::settle_first`].
+    /// Waits until a written reply must have arrived. Then call [`Self::settle_due`].
     pub(super) fn acknowledged(&self) -> impl Future<Output = ()> + use<> {
         sleep_until(self.sent.front().map(|sent| sent.due))
     }
 
-    pub(super) fn settle_first(&mut self, shared: &Shared) {
+    pub(super) fn settle_due(&mut self, shared: &Shared) {
+        let now = Instant::now();
+        while self.sent.front().is_some_and(|sent| sent.due <= now) {
+            self.settle_first(shared);
+        }
+    }
+
+    fn settle_first(&mut self, shared: &Shared) {
         self.arrived = self.arrived.saturating_sub(1);
         if let Some((sent, receipts)) = self.sent.pop_front().zip(shared.receipts.as_ref()) {
             receipts.settle(sent.database, sent.receipt);
@@ -129,9 +168,29 @@ impl Deliveries {
         self.has_asked_again = true;
     }
 
+    /// Call this when the server has refused a request, which may have been the one that stores an item.
+    pub(super) fn note_refusal(&mut self) {
+        self.sent.clear();
+        (self.arrived, self.is_refused) = (0, true);
+    }
+
+    /// Call this after an error that Redis would return, too. Clients expect some, such as `NOSCRIPT`, so what they do
+    /// next decides.
+    pub(super) fn note_failure(&mut self) {
+        self.has_failed = true;
+    }
+
+    /// Call this when the replies so far are written.
+    pub(super) fn end_batch(&mut self) {
+        (self.last_has_failed, self.is_refused) = (std::mem::take(&mut self.has_failed), false);
+    }
+
     /// Call this when the client's requests are answered or blocked, outside of a transaction.
     pub(super) fn settle_arrived(&mut self, shared: &Shared) {
         let has_asked_again = std::mem::take(&mut self.has_asked_again);
+        if self.has_failed {
+            return;
+        }
         let is_done = |sent: &Sent| has_asked_again || sent.popped_by == Popper::Command;
         while self.arrived > 0 && self.sent.front().is_some_and(is_done) {
             self.settle_first(shared);
@@ -140,7 +199,7 @@ impl Deliveries {
 
     /// Closes the connection, and puts back what may not have arrived.
     pub(super) async fn end(mut self, shared: &Shared, io: Io) {
-        if !self.sent.is_empty() && !self.is_broken {
+        if !self.sent.is_empty() && !self.is_broken && !self.last_has_failed {
             // The client sees the end at once.
             let _broken = socket(&io).shutdown(std::net::Shutdown::Write);
             sleep(RESET_WITHIN).await;

@@ -10,7 +10,6 @@ use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal};
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;
 use raftmap_redis_data::source::{database_of, map_of_database, none_selected};
-use raftmap_redis_lua as script;
 
 use super::Connection;
 use super::pipeline::{Planned, ReplyKind};
@@ -79,6 +78,11 @@ impl<'a> Connection<'a> {
             Run::Connection(of @ (Of::Multi | Of::Exec | Of::Discard | Of::Watch)) => {
                 self.transact(of, words, rights).await?
             }
+            Run::Connection(Of::Client) if self.queued.is_some() && is(&words[0], "REPLY") => {
+                let checked =
+                    self.muting.check_in_transaction(&words[1..]).map_err(|refusal| self.refuse(refusal));
+                checked.and_then(|()| self.queue(command, words)).map(Planned::Reply)
+            }
             _ if self.queued.is_some() => self.queue(command, words).map(Planned::Reply),
             Run::Draft(_) => {
                 // A message is published in the default map, so it can run with commands for any database.
@@ -97,15 +101,13 @@ impl<'a> Connection<'a> {
                     None => Planned::Unit(map, unit, finish),
                 })
             }
-            Run::Connection(of) if of.is_script() => {
-                script::call_of(&self.shared.scripts, of, &words).map(|call| {
-                    let unit = Unit {
-                        needs_receipt: self.shared.receipts.is_some(),
-                        ..Unit::of(Task::Script(Arc::new(call), rights))
-                    };
-                    Planned::Unit(Some(self.map), unit, ReplyKind::Script)
-                })
-            }
+            Run::Connection(of) if of.is_script() => self.script_call(of, &words).map(|call| {
+                let unit = Unit {
+                    needs_receipt: self.shared.receipts.is_some(),
+                    ..Unit::of(Task::Script(Arc::new(call), rights))
+                };
+                Planned::Unit(Some(self.map), unit, ReplyKind::Script)
+            }),
             Run::Connection(of) => self.run_connection_command(of, words, rights).await?.map(Planned::Reply),
         })
     }
@@ -126,7 +128,7 @@ impl<'a> Connection<'a> {
         if self.shared.server.is_sentinel() && !of.is_some_and(Of::is_allowed_on_sentinel_port) {
             return Err(command::unknown(request));
         }
-        if self.is_select_refused && !self.is_allowed_without_database(command) {
+        if self.is_select_refused && !self.is_allowed_without_database(command, request) {
             return Err(none_selected());
         }
         let is_for_subscribers = of.is_some_and(|of| of == Of::Ping || of.changes_subscriptions());
@@ -164,11 +166,12 @@ impl<'a> Connection<'a> {
         Ok(rights)
     }
 
-    /// Whether a command can run after a failed `SELECT`: `SELECT`, `QUIT`, `RESET`, and authentication if the client
-    /// still needs it.
-    fn is_allowed_without_database(&self, command: &Command) -> bool {
+    /// Whether a command can run after a failed `SELECT`: `SELECT`, `QUIT`, `RESET`, `CLIENT REPLY`, and authentication
+    /// if the client still needs it.
+    fn is_allowed_without_database(&self, command: &Command, request: &Request) -> bool {
         match command.run {
             Run::Connection(Of::Select | Of::Quit | Of::Reset) => true,
+            Run::Connection(Of::Client) => is(&request[1], "REPLY"),
             Run::Connection(Of::Auth | Of::Hello) => self.accepted.rights().is_err(),
             _ => false,
         }

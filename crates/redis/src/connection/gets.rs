@@ -10,6 +10,7 @@ use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;
 
 use super::measured::Measured;
+use super::pipeline::Asked;
 use super::{Connection, ConnectionEnd};
 use crate::map::{MapError, Snapshot};
 
@@ -49,7 +50,9 @@ impl Connection<'_> {
                 Err(error) => Err(MapError::clone(error)),
             };
             self.last_command = if is_single { "get" } else { "mget" };
-            self.answer(self.last_command, outcome, measured, io).await?;
+            self.muting.next_request();
+            let asked = Asked { name: self.last_command, is_muted: self.muting.is_muted(), script: None };
+            self.answer(asked, outcome, measured, io).await?;
         }
         self.claim.release();
         measured.count(&self.accepted, &self.shared.server.stats);

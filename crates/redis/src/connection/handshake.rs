@@ -37,7 +37,8 @@ impl Connection<'_> {
                 (self.queued, self.watched, self.name) = Default::default();
                 (self.map, self.is_select_refused) = (self.shared.databases.default_map(), false);
                 self.unsubscribe_from_all();
-                self.has_sent_readonly = false;
+                (self.has_sent_readonly, self.switches) = Default::default();
+                self.muting.reset();
                 self.accepted.forget_token();
                 self.version = Version::Two;
                 Ok(Reply::Status("RESET".into()))

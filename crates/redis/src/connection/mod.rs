@@ -8,11 +8,14 @@ mod dispatch;
 mod gets;
 mod handshake;
 mod measured;
+mod muting;
 mod output;
 pub(crate) mod password;
 mod pipeline;
 pub(crate) mod plaintext;
 mod queued;
+mod refusals;
+mod scripts;
 pub(crate) mod shared;
 mod subscribed;
 mod subscriptions;
@@ -29,7 +32,7 @@ use futures::future::Either;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use raftmap::front::{AcceptedConnection, Io};
-use raftmap_redis_data::refusal::OUT_OF_MEMORY;
+use raftmap_redis_data::refusal::{OUT_OF_MEMORY, Refusal};
 use raftmap_redis_data::reply::{Reply, Version};
 use raftmap_redis_data::request::{Request, RequestError, Requests};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -38,6 +41,8 @@ use tokio::time::timeout;
 use tracing::info;
 
 use self::deliveries::Deliveries;
+use self::muting::Muting;
+use self::output::may_stall;
 use self::queued::{Queued, Watched};
 use self::shared::Shared;
 use self::subscribed::Subscribed;
@@ -45,7 +50,7 @@ use crate::map::Map;
 use crate::memory::Claim;
 use crate::pubsub::Queue;
 use crate::relay::Answers;
-use crate::server::clients::Listed;
+use crate::server::clients::{Listed, Switches};
 use crate::server::sentinel::ClientRoute;
 
 /// The maximum number of received requests to handle as one batch.
@@ -84,7 +89,11 @@ pub(crate) struct Connection<'a> {
     announced: Option<Answers>,
     /// The revision from which the last subscription began. Those that directly follow it in a batch share it.
     subscribed_since: Option<u64>,
+    /// The last new script of `EVAL`. Its reply is sent once another server has it.
+    shared_script: Option<Answers>,
     has_sent_readonly: bool,
+    switches: Switches,
+    muting: Muting,
     /// How the client has reached this server.
     route: ClientRoute,
     deliveries: Deliveries,
@@ -150,7 +159,10 @@ impl<'a> Connection<'a> {
             messages: Arc::default(),
             announced: None,
             subscribed_since: None,
+            shared_script: None,
             has_sent_readonly: false,
+            switches: Switches::default(),
+            muting: Muting::default(),
             route,
             deliveries: Deliveries::default(),
             is_closing: false,
@@ -197,7 +209,7 @@ impl<'a> Connection<'a> {
                     if self.give_up_request() {
                         continue;
                     }
-                    Reply::Error(OUT_OF_MEMORY.0).put(&mut self.out, self.version);
+                    self.reject(OUT_OF_MEMORY);
                     self.send(io).await?;
                     break;
                 }
@@ -205,7 +217,11 @@ impl<'a> Connection<'a> {
                 // Between commands, a client may be idle for as long as it likes.
                 let is_within_command = self.requests.bytes() > 0 || self.queued.is_some();
                 let read = match is_within_command {
-                    true => Either::Left(self.accepted.wait_for(io.read_buf(self.requests.buffer()))),
+                    true => Either::Left(may_stall(
+                        &self.accepted,
+                        self.switches,
+                        io.read_buf(self.requests.buffer()),
+                    )),
                     false => Either::Right(io.read_buf(self.requests.buffer()).map(Ok)),
                 };
                 tokio::select! {
@@ -213,7 +229,7 @@ impl<'a> Connection<'a> {
                         Ok(read) => if read? == 0 { return Ok(()) } else { self.deliveries.note_arrival() },
                         Err(_) => return Err(self.give_way_within_command(io).await.into()),
                     },
-                    () = self.deliveries.acknowledged() => self.deliveries.settle_first(self.shared),
+                    () = self.deliveries.acknowledged() => self.deliveries.settle_due(self.shared),
                     reason = self.accepted.distrusted() => {
                         info!(address = %self.address, reason, "closing a Redis connection");
                         return Ok(());
@@ -243,23 +259,36 @@ impl<'a> Connection<'a> {
                 }
             }
             if let Some(RequestError::Refused(refusal)) = error {
-                Reply::Error(self.refuse(refusal).0).put(&mut self.out, self.version);
+                let refusal = self.refuse(refusal);
+                self.reject(refusal);
             } else if let Some(RequestError::Protocol(error)) = error {
                 self.shared.server.acceptor.log(
                     self.address,
                     "closing a Redis connection",
                     &error.to_string(),
                 );
-                Reply::Error(error.to_string().into()).put(&mut self.out, self.version);
+                self.reject(Refusal(error.to_string().into()));
+                self.deliveries.note_refusal();
                 self.is_closing = true;
             }
             self.send(io).await?;
-            if self.queued.is_none() {
+            // The rest of a transaction or a pipeline may still be refused.
+            if self.queued.is_none() && self.requests.bytes() == 0 {
                 self.deliveries.settle_arrived(self.shared);
             }
+            self.deliveries.end_batch();
         }
         io.shutdown().await?;
         Ok(())
+    }
+
+    /// Answers a request that was not read in full.
+    fn reject(&mut self, refusal: Refusal) {
+        self.note_error("", None, &refusal.0);
+        self.muting.next_request();
+        if !self.muting.is_muted() {
+            Reply::Error(refusal.0).put(&mut self.out, self.version);
+        }
     }
 
     /// A request that has grown large takes the memory for a whole write at once. So several of them wait for each
@@ -285,7 +314,7 @@ impl<'a> Connection<'a> {
 
     /// Tells the client why its connection is closed, unless that would wait.
     async fn give_way_within_command(&mut self, io: &mut Io) -> io::Error {
-        Reply::Error(OUT_OF_MEMORY.0).put(&mut self.out, self.version);
+        self.reject(OUT_OF_MEMORY);
         let _unsent =
             timeout(Duration::ZERO, async { io.write_all(&self.out).await.and(io.flush().await) }).await;
         self.gave_way()

@@ -6,13 +6,16 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use futures::FutureExt;
-use raftmap::front::Io;
+use futures::future::Either;
+use raftmap::api::Failure;
+use raftmap::front::{AcceptedConnection, Io};
 use raftmap_redis_data::reply::Reply;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until};
 use tracing::info;
 
 use super::{Connection, READ_BYTES};
+use crate::server::clients::Switches;
 
 /// How long a client may take to read a reply before it is disconnected.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,6 +30,15 @@ const READ_AHEAD_BYTES: usize = 64 << 20;
 const REPLY_BUFFER_BYTES_MAX: usize = 256 << 10;
 /// So much can wait for a subscriber that goes on sending requests, besides one message. Redis has the same limit.
 const DEFERRED_BYTES_MAX: usize = 32 << 20;
+
+/// Waits for a step of a client. Fails if it stalls and others need its memory, unless it has turned that off.
+pub(super) fn may_stall<F: Future>(
+    accepted: &AcceptedConnection,
+    switches: Switches,
+    step: F,
+) -> impl Future<Output = Result<F::Output, Failure>> + use<F> {
+    if switches.no_evict { Either::Left(step.map(Ok)) } else { Either::Right(accepted.wait_for(step)) }
+}
 
 impl Connection<'_> {
     /// Whether to read requests that cannot be handled yet. Clients write a whole transaction before they read.
@@ -109,6 +121,9 @@ impl Connection<'_> {
         if let Some(announced) = self.announced.take() {
             announced.wait().await;
         }
+        if let Some(shared_script) = self.shared_script.take() {
+            shared_script.wait_for_one().await;
+        }
         if self.deferred.is_none() && self.out.len() <= READ_BYTES && self.write_at_once(io)? {
             return Ok(());
         }
@@ -166,7 +181,7 @@ impl Connection<'_> {
         if let Some(done) = step.as_mut().now_or_never() {
             return done.map(Some);
         }
-        let (mut step, began) = (pin!(self.accepted.wait_for(step)), Instant::now());
+        let (mut step, began) = (pin!(may_stall(&self.accepted, self.switches, step)), Instant::now());
         let (mut count_at, mut unsent_bytes, mut is_open) =
             (began + COUNTED_AFTER, if is_late { out_bytes } else { 0 }, true);
         loop {

@@ -9,22 +9,25 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftmap::front::Io;
 use raftmap::users::Rights;
-use raftmap_redis_data::command::{self, Wait};
+use raftmap_redis_data::command::{self, Command, Wait};
+use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;
 use raftmap_redis_data::topic::Audience;
+use raftmap_redis_lua::Script;
 use tracing::info;
 
-use super::deliveries::Popper;
+use super::deliveries::{Deliveries, Popper, client_is_gone};
 use super::gets::Gets;
 use super::measured::Measured;
+use super::muting::is_push;
 use super::queued::KeylessCommands;
 use super::{Connection, ConnectionEnd};
 use crate::map::{Map, MapError, Snapshot};
 use crate::pubsub::TopicKind;
 use crate::run::upkeep::Undo;
 use crate::run::{self, Origin};
-use crate::unit::{self, Unit, UnitResult};
+use crate::unit::{self, Task, Unit, UnitResult};
 
 /// The result of planning a request.
 pub(super) enum Planned<'a> {
@@ -46,6 +49,16 @@ pub(super) enum ReplyKind {
     Transaction(KeylessCommands, Arc<Rights>),
 }
 
+/// What is needed of a request to answer it.
+pub(super) struct Asked {
+    /// The name of its command; empty if that is unknown.
+    pub(super) name: &'static str,
+    /// Whether the client wants no reply.
+    pub(super) is_muted: bool,
+    /// The script that it runs, or the first one of its transaction.
+    pub(super) script: Option<Arc<Script>>,
+}
+
 /// A request whose reply is not written yet.
 enum Waiting {
     Reply(Result<Reply, MapError>),
@@ -55,7 +68,7 @@ enum Waiting {
 /// The requests whose replies are not written yet, in order.
 #[derive(Default)]
 struct Pending<'a> {
-    requests: VecDeque<(&'static str, Waiting)>,
+    requests: VecDeque<(Asked, Waiting)>,
     /// The units of these requests, and their database.
     units: Vec<Arc<Unit>>,
     map: Option<&'a Map>,
@@ -75,6 +88,11 @@ impl<'a> Connection<'a> {
             Gets::Answered => return Ok(()),
             Gets::NeedDraft(snapshot) => Pending { snapshot, ..Pending::default() },
         };
+        let missing = self.missing_scripts(&requests);
+        if !missing.is_empty() {
+            // Boxed, so that the future of other requests is small.
+            Box::pin(self.fetch_scripts(missing)).await;
+        }
         self.subscribed_since = None;
         for request in requests {
             if self.is_closing {
@@ -90,7 +108,13 @@ impl<'a> Connection<'a> {
             if !self.has_changed_subscriptions() {
                 self.subscribed_since = None;
             }
-            let waiting = match self.plan(request, found).await {
+            self.muting.next_request();
+            let planned = match name {
+                "wait" | "waitaof" => Box::pin(self.plan_while_connected(request, found, io)).await?,
+                _ => self.plan(request, found).await,
+            };
+            let mut asked = Asked { name, is_muted: self.muting.is_muted(), script: None };
+            let waiting = match planned {
                 Ok(Planned::Reply(reply)) => Waiting::Reply(Ok(reply)),
                 Err(error) => Waiting::Reply(Err(error)),
                 Ok(Planned::Blocking(unit, wait)) => {
@@ -98,6 +122,7 @@ impl<'a> Connection<'a> {
                     self.send(io).await?;
                     self.deliveries.note_asking_again();
                     self.deliveries.settle_arrived(self.shared);
+                    self.deliveries.end_batch();
                     // Boxed, so that the future of other requests is small.
                     let reply = Box::pin(self.block(unit, wait, io)).await?;
                     // The time of the wait is not that of a slow request.
@@ -112,16 +137,37 @@ impl<'a> Connection<'a> {
                     // Commands such as `SELECT` in a transaction affect the requests after it.
                     runs_alone = matches!(&finish, ReplyKind::Transaction(others, _) if !others.is_empty());
                     pending.map = pending.map.or(map);
+                    asked.script = unit.tasks.iter().find_map(|task| match task {
+                        Task::Script(call, _) => Some(Arc::clone(&call.script)),
+                        _ => None,
+                    });
                     pending.units.push(Arc::new(unit.charged_to(&self.claim)));
                     Waiting::Unit(finish)
                 }
             };
-            pending.requests.push_back((name, waiting));
+            pending.requests.push_back((asked, waiting));
             if runs_alone {
                 self.flush(&mut pending, &mut measured, io).await?;
             }
         }
         self.flush(&mut pending, &mut measured, io).await
+    }
+
+    /// Plans a request that can wait without a limit, unless the connection ends first.
+    async fn plan_while_connected(
+        &mut self,
+        request: Request,
+        found: Result<&'static Command, Refusal>,
+        io: &mut Io,
+    ) -> Result<Result<Planned<'a>, MapError>, ConnectionEnd> {
+        self.send(io).await?;
+        let killed = self.listed.entry.killed.clone();
+        tokio::select! {
+            biased;
+            planned = self.plan(request, found) => Ok(planned),
+            () = client_is_gone(io) => Err(ConnectionEnd::Unknown),
+            () = killed.cancelled() => Err(ConnectionEnd::Unknown),
+        }
     }
 
     /// Runs the pending units, and writes all pending replies.
@@ -138,7 +184,7 @@ impl<'a> Connection<'a> {
         let map = map.unwrap_or(self.shared.databases.default_map());
         let (mut units, mut results) = (&all[..], Vec::<UnitResult>::new().into_iter());
         let mut window = units.len();
-        for (name, waiting) in requests {
+        for (asked, waiting) in requests {
             let reply = match waiting {
                 Waiting::Reply(reply) => reply,
                 Waiting::Unit(finish) => loop {
@@ -146,7 +192,7 @@ impl<'a> Connection<'a> {
                         break match result {
                             Ok(mut replies) => {
                                 if let Some(replies) = &mut replies {
-                                    self.follow_receipt(map.database, &finish, replies, io);
+                                    self.follow_receipt(map.database, (&asked, &finish), replies, io);
                                 }
                                 self.finish(finish, replies).await
                             }
@@ -165,7 +211,7 @@ impl<'a> Connection<'a> {
                     window = 2 * results.len();
                 },
             };
-            self.answer(name, reply, measured, io).await?;
+            self.answer(asked, reply, measured, io).await?;
         }
         measured.restart(&self.accepted, &self.shared.server.stats);
         self.claim.release();
@@ -173,10 +219,10 @@ impl<'a> Connection<'a> {
         Ok(())
     }
 
-    /// Measures the outcome of the command `name`, and adds it to the output.
+    /// Measures the outcome of a request, and adds it to the output.
     pub(super) async fn answer(
         &mut self,
-        name: &'static str,
+        Asked { name, is_muted, script }: Asked,
         outcome: Result<Reply, MapError>,
         measured: &mut Measured,
         io: &mut Io,
@@ -187,8 +233,12 @@ impl<'a> Connection<'a> {
         }
         let reply = match outcome {
             Ok(reply) => reply,
-            Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) => Reply::Error(refusal.0),
+            Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) => {
+                self.deliveries.note_refusal();
+                Reply::Error(refusal.0)
+            }
             Err(MapError::Unknown(error)) => {
+                self.deliveries.is_broken = true;
                 measured.add_unknown(name, &self.accepted, &self.shared.server.stats);
                 info!(address = %self.address, %error, "closing a Redis connection: the outcome of a write is unknown");
                 self.send(io).await?;
@@ -196,11 +246,21 @@ impl<'a> Connection<'a> {
             }
         };
         measured.add(name, &reply, &self.accepted, &self.shared.server.stats);
+        self.note_errors(name, script.as_deref(), &reply);
+        if is_muted && !is_push(&reply) {
+            return Ok(());
+        }
         Ok(self.add_reply(reply, io).await?)
     }
 
     /// Takes the name of a receipt from the end of a unit's replies, if it has popped something.
-    fn follow_receipt(&mut self, database: usize, kind: &ReplyKind, replies: &mut Vec<Reply>, io: &Io) {
+    fn follow_receipt(
+        &mut self,
+        database: usize,
+        (asked, kind): (&Asked, &ReplyKind),
+        replies: &mut Vec<Reply>,
+        io: &Io,
+    ) {
         let popper = match kind {
             ReplyKind::Single => Popper::Command,
             ReplyKind::Script => {
@@ -212,7 +272,11 @@ impl<'a> Connection<'a> {
         if replies.len() > 1
             && let Some(Reply::Bulk(receipt)) = replies.pop()
         {
-            self.deliveries.add(database, Some(Undo::Receipt(receipt)), popper, io);
+            let undo = Some(Undo::Receipt(receipt));
+            match asked.is_muted {
+                true => Deliveries::discard(self.shared, database, undo),
+                false => self.deliveries.add(database, undo, popper, io),
+            }
         }
     }
 

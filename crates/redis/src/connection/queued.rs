@@ -4,12 +4,19 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use foldhash::HashMap;
-use raftmap_redis_data::command::{Command, ConnectionCommand};
+use raftmap_redis_data::command::{Command, ConnectionCommand, Outcome};
 use raftmap_redis_data::draft::KeyState;
 use raftmap_redis_data::refusal::Refusal;
 
 /// The commands of a transaction that use no keys, each with the number of steps before it.
-pub(super) type KeylessCommands = VecDeque<(usize, ConnectionCommand, Vec<Bytes>)>;
+pub(super) type KeylessCommands = VecDeque<(usize, Keyless)>;
+
+pub(super) enum Keyless {
+    /// It runs after the steps.
+    Command(ConnectionCommand, Vec<Bytes>),
+    /// It has run before them.
+    Done(Outcome),
+}
 
 /// The commands since `MULTI`.
 #[derive(Default)]

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use raftmap_redis_data::limits::Limits;
-use raftmap_redis_lua::Scripts;
 use tokio_util::sync::CancellationToken;
 
 use super::password::RedisPassword;
@@ -23,7 +22,6 @@ pub(crate) struct Shared {
     pub(crate) mesh: Arc<Mesh>,
     /// A receipt returns a popped item that does not reach its client. `None`: pops write none.
     pub(crate) receipts: Option<Receipts>,
-    pub(crate) scripts: Scripts,
     pub(crate) password: Option<RedisPassword>,
     pub(crate) stop: CancellationToken,
 }

@@ -10,11 +10,10 @@ use raftmap_redis_data::limits::WORD_BYTES;
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::{OK, Reply};
 use raftmap_redis_data::source::database_of;
-use raftmap_redis_lua as script;
 
 use super::Connection;
 use super::pipeline::{Planned, ReplyKind};
-use super::queued::{KeylessCommands, Queued};
+use super::queued::{Keyless, KeylessCommands, Queued};
 use crate::map::{Map, MapError};
 use crate::run::{self, Origin};
 use crate::unit::{Step, Task, Unit};
@@ -68,7 +67,7 @@ impl<'a> Connection<'a> {
                     self.select_for_transaction(&words[0]).map_err(|refusal| self.refuse(refusal))?;
                 }
                 if let Some(queued) = self.reserve(&words)? {
-                    queued.others.push_back((queued.steps.len(), of, words));
+                    queued.others.push_back((queued.steps.len(), Keyless::Command(of, words)));
                 }
             }
             _ => {
@@ -139,7 +138,7 @@ impl<'a> Connection<'a> {
     /// Ends the open transaction, and returns it as a unit.
     async fn exec(&mut self, rights: Arc<Rights>) -> Result<Planned<'a>, Refusal> {
         let map = self.map_for_keys();
-        let Queued { steps, others, failure, .. } = self.queued.take().unwrap_or_default();
+        let Queued { steps, mut others, failure, .. } = self.queued.take().unwrap_or_default();
         let watched = self.watched.take();
         failure.map_or(Ok(()), Err)?;
         if !watched.is_empty() && self.watched_database != map.database {
@@ -149,10 +148,12 @@ impl<'a> Connection<'a> {
             self.shared.server.cluster.check_ready().await?;
             self.shared.mesh.joined().await;
         }
-        let scripts = &self.shared.scripts;
-        let task = |(command, words): (&'static Command, Vec<Bytes>)| match command.run {
+        let mut calls = self.script_calls(&steps, &mut others).await.into_iter();
+        let mut task = |(command, words): (&'static Command, Vec<Bytes>)| match command.run {
             Run::Draft(_) => Task::Command(Step::new(command, words)),
-            Run::Connection(of) => script::call_of(scripts, of, &words)
+            Run::Connection(_) => calls
+                .next()
+                .expect("each script has a call")
                 .map_or_else(Task::Refused, |call| Task::Script(Arc::new(call), Arc::clone(&rights))),
         };
         let mut tasks = Vec::with_capacity(steps.len());
@@ -178,9 +179,14 @@ impl<'a> Connection<'a> {
         let mut all = Vec::with_capacity(replies.len() + others.len());
         let mut replies = replies.into_iter();
         for index in 0..=replies.len() {
-            while let Some((_, connection_command, mut words)) =
-                others.pop_front_if(|(before, ..)| *before == index)
-            {
+            while let Some((_, other)) = others.pop_front_if(|(before, _)| *before == index) {
+                let (connection_command, mut words) = match other {
+                    Keyless::Command(of, words) => (of, words),
+                    Keyless::Done(outcome) => {
+                        all.push(outcome.unwrap_or_else(|refusal| Reply::Error(refusal.0)));
+                        continue;
+                    }
+                };
                 if matches!(connection_command, Of::Wait | Of::WaitAof)
                     && let Some(timeout_ms) = words.last_mut()
                 {

@@ -95,7 +95,7 @@ impl Host for ScriptHost {
                 pubsub::report(&server.broker.counts, words, &self.rights, Numbers::OfCluster)
             }
             ConnectionCommand::Echo => Ok(Reply::Bulk(words[0].clone())),
-            ConnectionCommand::Time => Ok(server::time()),
+            ConnectionCommand::Time => runtime.block_on(server.clock.time()),
             ConnectionCommand::Info => {
                 let route = ClientRoute::new(None, server.address());
                 Ok(runtime.block_on(info(server, databases, &route, words)))

@@ -32,6 +32,15 @@ fn id_range(own: NodeId, mut others: Vec<NodeId>) -> u64 {
     range
 }
 
+/// What a client has turned on for its connection.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Switches {
+    /// `CLIENT NO-EVICT`: the connection is not closed when it stalls and others need its memory.
+    pub(crate) no_evict: bool,
+    /// `CLIENT NO-TOUCH`. It holds for every client, because keys have no time of last use.
+    pub(crate) no_touch: bool,
+}
+
 /// What other clients can see of a connection.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientState {
@@ -46,6 +55,7 @@ pub(crate) struct ClientState {
     /// The number of commands since `MULTI`.
     pub(crate) queued: Option<usize>,
     pub(crate) watched: usize,
+    pub(crate) switches: Switches,
     pub(crate) last_command: &'static str,
     pub(crate) active: Instant,
 }
@@ -119,12 +129,16 @@ impl ClientEntry {
     pub(crate) fn describe(&self) -> String {
         let state = self.state().clone();
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let flags = match (state.queued, state.channels + state.patterns + state.shard_channels) {
-            _ if self.is_blocked.load(Ordering::Relaxed) => "b",
-            (Some(_), _) => "x",
-            (None, 0) => "N",
-            (None, _) => "P",
-        };
+        let letters = [
+            (state.channels + state.patterns + state.shard_channels > 0, 'P'),
+            (state.queued.is_some(), 'x'),
+            (self.is_blocked.load(Ordering::Relaxed), 'b'),
+            (state.switches.no_evict, 'e'),
+            (state.switches.no_touch, 'T'),
+        ];
+        let flags: String =
+            letters.into_iter().filter_map(|(is_set, letter)| is_set.then_some(letter)).collect();
+        let flags = if flags.is_empty() { "N" } else { &flags };
         format!(
             "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub={} multi={} \
              watch={} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r \
@@ -263,6 +277,7 @@ impl Clients {
             shard_channels: 0,
             queued: None,
             watched: 0,
+            switches: Switches::default(),
             last_command: "NULL",
             active: now,
         };

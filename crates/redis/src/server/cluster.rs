@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use raftmap::ReadAndWrite;
 use raftmap::node::{Node, NodeId, RedisServer};
+use raftmap::state::LEVEL_OF_TURNS;
+use raftmap_raft::LogIndex;
 use raftmap_redis_data::refusal::Refusal;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -46,11 +48,11 @@ impl Cluster {
     pub(crate) fn new(node: Node) -> Self {
         Self {
             ready: node.readiness(),
+            primary_names: PrimaryNames::new(node.clone()),
             node,
             began: Instant::now(),
             cut_off: watch::Sender::new(false),
             last: Mutex::default(),
-            primary_names: PrimaryNames::default(),
         }
     }
 
@@ -106,7 +108,7 @@ impl Cluster {
         }
         let last = self.last.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let servers = self.servers();
-        Some(choose(*self.node.leader().borrow(), &servers, last).map_or(Primary::Here, Primary::At))
+        Some(choose(self.leader(), &servers, last).map_or(Primary::Here, Primary::At))
     }
 
     /// The last log entry that this server has applied.
@@ -118,9 +120,24 @@ impl Cluster {
         self.node.term()
     }
 
-    /// Waits until `wanted` other servers have every write committed so far. Returns how many are known to have them.
-    pub(crate) async fn wait_for_copies(&self, wanted: usize, timeout: Duration) -> usize {
-        self.node.wait_for_copies(wanted, timeout).await
+    /// The leader, as far as this server knows it.
+    pub(crate) fn leader(&self) -> Option<NodeId> {
+        *self.node.leader().borrow()
+    }
+
+    /// See [`Node::count_copies`].
+    pub(crate) async fn count_copies(&self, index: Option<LogIndex>) -> Option<(LogIndex, usize)> {
+        self.node.count_copies(index).await
+    }
+
+    /// How many other servers have every committed write, as far as this one knows.
+    pub(crate) async fn known_copies(&self) -> usize {
+        self.node.wait_for_copies(0, Duration::ZERO).await
+    }
+
+    /// Whether all servers know the messages about scripts and copies.
+    pub(crate) fn shares_scripts_and_copies(&self) -> bool {
+        self.node.feature_level() >= LEVEL_OF_TURNS
     }
 
     /// Announces each new primary to clients, as Sentinels do, and notices when this server is cut off. Runs as long as the

@@ -1,7 +1,6 @@
-//! `CONFIG`, `COMMAND`, `PING` and `TIME`.
+//! `CONFIG`, `COMMAND` and `PING`.
 
 use std::sync::atomic::Ordering;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use raftmap_redis_data::command::{COMMANDS, Command, Outcome, is, wrong_number};
@@ -124,10 +123,4 @@ pub(crate) fn ping(words: &[Bytes]) -> Outcome {
         [message] => Ok(Reply::Bulk(message.clone())),
         _ => Err(wrong_number("ping")),
     }
-}
-
-/// The current time in seconds and microseconds.
-pub(crate) fn time() -> Reply {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Reply::Array(vec![Reply::text(now.as_secs().to_string()), Reply::text(now.subsec_micros().to_string())])
 }

@@ -1,7 +1,6 @@
 //! `INFO`.
 
 use std::sync::atomic::Ordering;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use raftmap_redis_data::command::is;
@@ -65,7 +64,7 @@ async fn section(server: &Server, databases: &Databases, route: &ClientRoute, na
     let is_ready = cluster.is_ready();
     match name {
         "Server" => {
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            let now_us = server.clock.now_us().unwrap_or_else(|| server.clock.now_ms() * 1000);
             let uptime = server.began.elapsed().as_secs();
             vec![
                 format!("redis_version:{VERSION}"),
@@ -76,7 +75,7 @@ async fn section(server: &Server, databases: &Databases, route: &ClientRoute, na
                 format!("process_id:{}", std::process::id()),
                 format!("run_id:{:040x}", cluster.own_id().0),
                 format!("tcp_port:{}", server.address().port()),
-                format!("server_time_usec:{}", now.as_micros()),
+                format!("server_time_usec:{now_us}"),
                 format!("uptime_in_seconds:{uptime}"),
                 format!("uptime_in_days:{}", uptime / 86_400),
             ]

@@ -4,15 +4,18 @@
 //! |---|---|
 //! | `commands`, `info` | commands about the server |
 //! | `clients`, `stats`, `key_count` | the connected clients, and what the server has counted |
+//! | `clock`, `scripts` | cluster time, and the scripts that all servers know |
 //! | `cluster` | whether this server can serve requests, and which server is the primary |
 //! | `sentinel`, `primary_names`, `slots` | how clients with Sentinels, or in cluster mode, find the primary |
 
 pub(crate) mod clients;
+mod clock;
 pub(crate) mod cluster;
 mod commands;
 pub(crate) mod info;
 mod key_count;
 mod primary_names;
+pub(crate) mod scripts;
 pub(crate) mod sentinel;
 pub(crate) mod slots;
 pub(crate) mod stats;
@@ -28,9 +31,11 @@ use raftmap_redis_data::limits::Limits;
 use raftmap_redis_data::reply::Reply;
 
 use self::clients::Clients;
+use self::clock::Clock;
 use self::cluster::Cluster;
-pub(crate) use self::commands::{command, ping, time};
+pub(crate) use self::commands::{command, ping};
 use self::key_count::KeyCount;
+use self::scripts::Scripts;
 use self::stats::Stats;
 use crate::memory::Claim;
 use crate::pubsub::Broker;
@@ -53,7 +58,9 @@ pub(crate) struct Server {
     pub(crate) acceptor: ConnectionAcceptor,
     pub(crate) broker: Broker,
     pub(crate) clients: Clients,
+    pub(crate) clock: Clock,
     pub(crate) cluster: Cluster,
+    pub(crate) scripts: Scripts,
     pub(crate) stats: Stats,
     node: Node,
     purpose: Purpose,
@@ -80,7 +87,9 @@ impl Server {
             acceptor,
             broker: Broker::new((purpose == Purpose::Data).then_some(node), limits.write_bytes_max),
             clients: Clients::new(node.identity().node(), node.other_servers()),
+            clock: Clock::new(node.cluster_clock()),
             cluster: Cluster::new(node.clone()),
+            scripts: Scripts::default(),
             stats: Stats::default(),
             node: node.clone(),
             purpose,

@@ -7,11 +7,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use metrics::counter;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
+use tracing::warn;
 
 use super::callers::access::Caller;
 use super::callers::admission::{ALL_KEYS, Admission};
@@ -37,6 +39,8 @@ type PlaintextRefusal = fn(TcpStream) -> BoxFuture<'static, io::Result<()>>;
 const TLS_HANDSHAKE: u8 = 22;
 /// How long a client without TLS is answered. Meanwhile, it counts as a handshake.
 const PLAINTEXT_TIMEOUT: Duration = Duration::from_secs(2);
+/// So much of an error is logged. A script can return one of any length.
+const REASON_BYTES_MAX: usize = 512;
 
 /// Accepts connections: checks limits, performs the TLS handshake and identifies the client.
 pub struct ConnectionAcceptor {
@@ -68,6 +72,19 @@ pub struct AcceptedConnection {
     trust: Trust,
     share: Arc<Reservation>,
     _counted: Counted,
+}
+
+/// A Redis request that was refused for a limit.
+#[doc(hidden)]
+pub struct OverLimit<'a> {
+    pub address: SocketAddr,
+    pub command: &'static str,
+    /// The hash of the script.
+    pub script: Option<&'a str>,
+    pub database: usize,
+    pub limit: &'static str,
+    /// The error that the client gets.
+    pub reason: &'a str,
 }
 
 /// A running request, for metrics and traces.
@@ -145,6 +162,18 @@ impl ConnectionAcceptor {
     #[doc(hidden)]
     pub fn log(&self, address: SocketAddr, what: &'static str, reason: &str) {
         self.acceptor.log(address, what, reason);
+    }
+
+    /// Counts a Redis request that exceeds a limit, and logs it unless the same command has exceeded that limit recently.
+    #[doc(hidden)]
+    pub fn note_over_limit(&self, request: &OverLimit<'_>) {
+        let OverLimit { address, command, script, database, limit, reason } = *request;
+        counter!("raftmap_redis_over_limit_total").increment(1);
+        if let Some(repeats) = self.meters.repeats.log(None, &format!("{command}: {limit}"), Instant::now()) {
+            let (reason, repeats) =
+                (&reason[..reason.floor_char_boundary(REASON_BYTES_MAX)], repeats.field());
+            warn!(%address, command, script, database, limit, reason, repeats, "a Redis request was refused for a limit");
+        }
     }
 
     /// The time limit for requests that set none.

@@ -82,6 +82,18 @@ async fn answer_requests(
             Request::Kill(options) => {
                 Answer::Killed(clients.kill(&ClientFilter::of_kill(&options).ok()?, NO_CLIENT))
             }
+            Request::KeepScripts(batch) => {
+                this.scripts.merge(batch);
+                Answer::Done
+            }
+            Request::FindScripts(hashes) => {
+                Answer::Scripts(this.scripts.select(hashes.iter().map(|it| &it[..])))
+            }
+            Request::GetStamp => Answer::Stamp(this.scripts.latest_stamp()),
+            Request::CountCopies(index) => {
+                let counted = this.cluster.count_copies(index).await;
+                counted.map_or(Answer::Done, |(index, count)| Answer::Copies(index, count))
+            }
         };
         outbox.send(answer.encode());
     }

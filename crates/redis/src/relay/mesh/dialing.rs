@@ -114,6 +114,7 @@ async fn use_link(
     mesh.update(server, |contact| contact.is_reached = Some(true));
     tokio::select! {
         failed = send_heartbeats(mesh, server) => failed,
+        failed = mesh.send_all_scripts(this, server) => failed,
         failed = read_answers(mesh, server, inbox) => failed,
     }
 }

@@ -1,14 +1,18 @@
-//! The messages between two Redis ports. They need feature level 15.
+//! The messages between two Redis ports. They need feature level 15, those about scripts and copies level 19.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use raftmap::node::NodeId;
+use raftmap_raft::LogIndex;
 use raftmap_redis_data::codec::{
     put_all, put_bytes, put_len, take_all, take_bytes, take_each, take_len, take_u64,
 };
+use raftmap_redis_lua::Script;
 
 use crate::pubsub::{Topic, TopicKind};
+use crate::server::scripts::{Known, ScriptBatch};
 
 /// Both ends close a link on which nothing has arrived for this long.
 pub(super) const SILENCE_MAX: Duration = Duration::from_secs(5);
@@ -22,8 +26,15 @@ const KILL: u8 = 36;
 const DONE: u8 = 37;
 const LISTED: u8 = 38;
 const KILLED: u8 = 39;
+const KEEP_SCRIPTS: u8 = 40;
+const FIND_SCRIPTS: u8 = 41;
+const GET_STAMP: u8 = 42;
+const COUNT_COPIES: u8 = 43;
+const SCRIPTS: u8 = 44;
+const COPIES: u8 = 45;
+const STAMP: u8 = 46;
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) enum Request {
     /// The first message, with the sender's ID.
     Hello(NodeId),
@@ -35,6 +46,13 @@ pub(super) enum Request {
     List(Vec<Bytes>),
     /// `CLIENT KILL`, likewise.
     Kill(Vec<Bytes>),
+    KeepScripts(ScriptBatch),
+    /// Asks for the scripts with these hashes.
+    FindScripts(Vec<Bytes>),
+    /// Asks for the highest stamp of a script.
+    GetStamp,
+    /// Asks the leader how many servers have its log up to an index, by default the commit index.
+    CountCopies(Option<LogIndex>),
 }
 
 impl Request {
@@ -59,6 +77,16 @@ impl Request {
                 out.put_u8(if matches!(self, Self::List(_)) { LIST } else { KILL });
                 put_all(&mut out, options);
             }
+            Self::KeepScripts(batch) => put_scripts(&mut out, KEEP_SCRIPTS, batch),
+            Self::FindScripts(hashes) => {
+                out.put_u8(FIND_SCRIPTS);
+                put_all(&mut out, hashes);
+            }
+            Self::GetStamp => out.put_u8(GET_STAMP),
+            Self::CountCopies(index) => {
+                out.put_u8(COUNT_COPIES);
+                out.put_u64_le(index.map_or(0, |index| index.0));
+            }
         }
         out
     }
@@ -70,6 +98,12 @@ impl Request {
             HEARTBEAT => Self::Heartbeat,
             LIST => Self::List(take_all(&mut rest)?),
             KILL => Self::Kill(take_all(&mut rest)?),
+            KEEP_SCRIPTS => Self::KeepScripts(take_scripts(&mut rest)?),
+            FIND_SCRIPTS => Self::FindScripts(take_all(&mut rest)?),
+            GET_STAMP => Self::GetStamp,
+            COUNT_COPIES => {
+                Self::CountCopies(Some(LogIndex(take_u64(&mut rest)?)).filter(|index| index.0 > 0))
+            }
             _ => return None,
         };
         rest.is_empty().then_some(request)
@@ -82,18 +116,41 @@ fn take_topic_count(rest: &mut Bytes) -> Option<(Topic, usize)> {
     Some((kind.named(Bytes::copy_from_slice(&take_bytes(rest)?)), take_len(rest)?))
 }
 
+fn put_scripts(out: &mut Vec<u8>, kind: u8, batch: &ScriptBatch) {
+    out.put_u8(kind);
+    out.put_u64_le(batch.flushed);
+    put_len(out, batch.scripts.len());
+    for known in &batch.scripts {
+        out.put_u64_le(known.stamp);
+        out.put_u8(known.is_loaded.into());
+        put_bytes(out, &known.script.source);
+    }
+}
+
+fn take_scripts(rest: &mut Bytes) -> Option<ScriptBatch> {
+    let take_known = |rest: &mut Bytes| {
+        let (stamp, is_loaded) = (take_u64(rest)?, rest.try_get_u8().ok().filter(|flag| *flag <= 1)? == 1);
+        Some(Known { stamp, is_loaded, script: Arc::new(Script::parse(&take_bytes(rest)?).ok()?) })
+    };
+    Some(ScriptBatch { flushed: take_u64(rest)?, scripts: take_each(rest, take_known)? })
+}
+
 /// The sender, if this message starts a link of the mesh.
 pub(crate) fn hello_of(message: &Bytes) -> Option<NodeId> {
     if let Request::Hello(server) = Request::decode(message.clone())? { Some(server) } else { None }
 }
 
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(super) enum Answer {
     Done,
     /// The lines of `CLIENT LIST`.
     Listed(Bytes),
     /// The number of closed connections.
     Killed(usize),
+    Scripts(ScriptBatch),
+    Stamp(u64),
+    /// An index, and how many servers besides the leader have it. A server that does not lead answers [`Self::Done`].
+    Copies(LogIndex, usize),
 }
 
 impl Answer {
@@ -109,6 +166,16 @@ impl Answer {
                 out.put_u8(KILLED);
                 put_len(&mut out, *count);
             }
+            Self::Scripts(batch) => put_scripts(&mut out, SCRIPTS, batch),
+            Self::Stamp(stamp) => {
+                out.put_u8(STAMP);
+                out.put_u64_le(*stamp);
+            }
+            Self::Copies(index, count) => {
+                out.put_u8(COPIES);
+                out.put_u64_le(index.0);
+                put_len(&mut out, *count);
+            }
         }
         out
     }
@@ -118,6 +185,9 @@ impl Answer {
             DONE => Self::Done,
             LISTED => Self::Listed(take_bytes(&mut rest)?),
             KILLED => Self::Killed(take_len(&mut rest)?),
+            SCRIPTS => Self::Scripts(take_scripts(&mut rest)?),
+            STAMP => Self::Stamp(take_u64(&mut rest)?),
+            COPIES => Self::Copies(LogIndex(take_u64(&mut rest)?), take_len(&mut rest)?),
             _ => return None,
         };
         rest.is_empty().then_some(answer)
@@ -135,12 +205,22 @@ pub(crate) fn fuzz(bytes: &[u8]) {
 mod tests {
     use super::*;
 
-    #[test]
-    fn counts_have_a_stable_encoding_and_no_part_of_it_is_valid() {
-        let request = Request::Counts(vec![(TopicKind::Shard.named("a".into()), 7)]);
+    fn assert_encoding(request: &Request, expected: &[u8]) {
         let encoded = Bytes::from(request.encode());
-        assert_eq!(encoded[..], [33, 1, 0, 0, 0, 2, 1, 0, 0, 0, b'a', 7, 0, 0, 0]);
+        assert_eq!(encoded, expected);
         assert!((0..encoded.len()).all(|len| Request::decode(encoded.slice(..len)).is_none()));
-        assert_eq!(Request::decode(encoded), Some(request));
+        assert_eq!(Request::decode(encoded).unwrap().encode(), expected);
+    }
+
+    #[test]
+    fn requests_have_a_stable_encoding_and_no_part_of_it_is_valid() {
+        let counts = Request::Counts(vec![(TopicKind::Shard.named("a".into()), 7)]);
+        assert_encoding(&counts, &[33, 1, 0, 0, 0, 2, 1, 0, 0, 0, b'a', 7, 0, 0, 0]);
+        let known = Known { script: Arc::new(Script::parse(b"a").unwrap()), stamp: 9, is_loaded: true };
+        let scripts = Request::KeepScripts(ScriptBatch { flushed: 8, scripts: vec![known] });
+        assert_encoding(&scripts, b"\x28\x08\0\0\0\0\0\0\0\x01\0\0\0\x09\0\0\0\0\0\0\0\x01\x01\0\0\0a");
+        assert_encoding(&Request::FindScripts(vec!["a".into()]), &[41, 1, 0, 0, 0, 1, 0, 0, 0, b'a']);
+        assert_encoding(&Request::GetStamp, &[42]);
+        assert_encoding(&Request::CountCopies(Some(LogIndex(7))), &[43, 7, 0, 0, 0, 0, 0, 0, 0]);
     }
 }

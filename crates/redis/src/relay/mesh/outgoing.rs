@@ -3,8 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use futures::future::select_ok;
 use tokio::sync::oneshot;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::messages::Answer;
 use crate::relay::transport::Outbox;
@@ -32,12 +33,21 @@ impl Outgoing {
         self.was_late || self.unanswered.front().is_some_and(|(sent, _)| sent.elapsed() >= ANSWER_TIMEOUT)
     }
 
+    pub(super) fn is_full(&self) -> bool {
+        self.outbox.is_full()
+    }
+
     /// Sends an encoded request. Returns where its answer arrives, unless the server is late.
     pub(super) fn send(&mut self, request: Vec<u8>) -> Option<oneshot::Receiver<Answer>> {
+        Some(self.send_patiently(request)).filter(|_| !self.is_late())
+    }
+
+    /// Like [`Self::send`], for a request that no client waits for.
+    pub(super) fn send_patiently(&mut self, request: Vec<u8>) -> oneshot::Receiver<Answer> {
         let (sender, answer) = oneshot::channel();
         self.outbox.send(request);
         self.unanswered.push_back((Instant::now(), sender));
-        (!self.is_late()).then_some(answer)
+        answer
     }
 
     /// Passes on the answer to the oldest request. Returns `false` if the link must be closed.
@@ -66,5 +76,12 @@ impl Answers {
     /// Waits until each server has answered or is late.
     pub(crate) async fn wait(self) {
         self.collect().await;
+    }
+
+    /// Waits until one server has answered, or all are late.
+    pub(crate) async fn wait_for_one(self) {
+        if !self.0.is_empty() {
+            drop(timeout(ANSWER_TIMEOUT, select_ok(self.0)).await);
+        }
     }
 }

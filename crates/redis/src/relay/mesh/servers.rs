@@ -13,8 +13,8 @@ use super::messages::{Answer, Request};
 use super::outgoing::{ANSWER_TIMEOUT, Answers, Outgoing};
 use crate::pubsub::{Broker, Topic};
 
-/// No further topic joins a request whose topics have this size.
-const REQUEST_BYTES: usize = 256 << 10;
+/// No further topic or script joins a request of this size.
+pub(super) const REQUEST_BYTES: usize = 256 << 10;
 
 /// The state of both links with another server.
 #[derive(Default)]
@@ -92,7 +92,7 @@ impl Mesh {
     }
 
     /// Sends a request to the servers that are not late.
-    fn ask(&self, request: &Request) -> Answers {
+    pub(super) fn ask(&self, request: &Request) -> Answers {
         let mut links = self.links();
         let prompt = links.values_mut().filter(|link| !link.is_late());
         Answers(prompt.filter_map(|link| link.send(request.encode())).collect())

@@ -1,0 +1,48 @@
+//! Acts on the errors that a client gets. Libraries often swallow them, or drop the job that they were about to store.
+
+use raftmap::front::OverLimit;
+use raftmap_redis_data::limits::exceeded_by;
+use raftmap_redis_data::reply::Reply;
+use raftmap_redis_lua::Script;
+
+use super::Connection;
+use crate::server::stats::code_of;
+
+impl Connection<'_> {
+    /// Notes the errors in the reply to the command `name`, including those of a transaction's commands.
+    pub(super) fn note_errors(&mut self, name: &'static str, script: Option<&Script>, reply: &Reply) {
+        match reply {
+            Reply::Error(error) => self.note_error(name, script, error),
+            Reply::Array(replies) if name == "exec" => {
+                for reply in replies {
+                    if let Reply::Error(error) = reply {
+                        self.note_error(name, script, error);
+                    }
+                }
+            }
+            // A watched key has changed.
+            Reply::NullArray if name == "exec" => self.deliveries.note_failure(),
+            _ => {}
+        }
+    }
+
+    /// Notes an error. The `name` of the command is empty if it is unknown.
+    pub(super) fn note_error(&mut self, name: &'static str, script: Option<&Script>, error: &str) {
+        let limit = exceeded_by(error);
+        if let Some(limit) = limit {
+            self.shared.server.acceptor.note_over_limit(&OverLimit {
+                address: self.address,
+                command: if name.is_empty() { "unknown" } else { name },
+                script: script.map(|script| script.hash.as_str()),
+                database: self.map_for_keys().database,
+                limit,
+                reason: error,
+            });
+        }
+        if limit.is_some() || matches!(code_of(error), "LOADING" | "NOPERM" | "NOAUTH" | "EXECABORT") {
+            self.deliveries.note_refusal();
+        } else {
+            self.deliveries.note_failure();
+        }
+    }
+}
