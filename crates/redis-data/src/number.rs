@@ -24,7 +24,7 @@ pub fn format_double(number: f64) -> String {
     let exponent: i32 = exponent.parse().unwrap_or(0);
     let digits = mantissa.bytes().filter(u8::is_ascii_digit).count();
     let places = i32::try_from(digits).unwrap_or(i32::MAX) - 1 - exponent;
-    if places > 0 && (places < 7 || exponent.abs() < 4) {
+    if places > -8 && (places < 7 || exponent.abs() < 4) {
         return format!("{number}");
     }
     format!("{mantissa}e{}{}", if exponent < 0 { '-' } else { '+' }, exponent.abs())
@@ -93,6 +93,8 @@ mod tests {
             (1.0 / 3.0, "0.3333333333333333"),
             (1.5e-7, "1.5e-7"),
             (1e20, "1e+20"),
+            (9_223_372_036_854_775_808.0, "9223372036854776000"),
+            (9.1e18, "9.1e+18"),
             (f64::INFINITY, "inf"),
         ];
         for (value, expected) in cases {

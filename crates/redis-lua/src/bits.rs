@@ -4,10 +4,13 @@ use mlua::{Lua, Table, Variadic};
 
 use super::tables::table;
 
-/// The lowest 32 bits of a number, which is rounded first.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "truncation is intended")]
+/// The lowest 32 bits of a number, which is rounded first. Beyond 2⁵¹ they are others, but the same as in Redis, so hash
+/// functions that multiply large numbers give the same results.
+#[expect(clippy::cast_possible_truncation, reason = "truncation is intended")]
 fn bits(number: f64) -> u32 {
-    number.round_ties_even().rem_euclid(4_294_967_296.0) as u32
+    /// After adding 2⁵² + 2⁵¹, the last bit of the mantissa stands for 1.
+    const SHIFT: f64 = 6_755_399_441_055_744.0;
+    (number + SHIFT).to_bits() as u32
 }
 
 fn signed(bits: u32) -> f64 {
@@ -27,8 +30,8 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let by = |of: fn(u32, u32) -> u32| {
         lua.create_function(move |_, (number, by): (f64, f64)| Ok(signed(of(bits(number), bits(by) % 32))))
     };
-    let hex = lua.create_function(|_, (number, digits): (f64, Option<i32>)| {
-        let digits = digits.unwrap_or(8);
+    let hex = lua.create_function(|_, (number, digits): (f64, Option<f64>)| {
+        let digits = digits.map_or(8, |digits| bits(digits).cast_signed());
         let count = usize::try_from(digits.unsigned_abs()).unwrap_or(8).min(8);
         let text = format!("{:08x}", bits(number));
         let text = &text[8 - count..];

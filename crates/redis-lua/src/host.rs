@@ -152,7 +152,11 @@ fn words((count, list): &Arguments) -> mlua::Result<Result<Vec<Bytes>, Refusal>>
 fn word(value: &Value) -> Option<Bytes> {
     match value {
         Value::String(text) => Some(Bytes::copy_from_slice(&text.as_bytes())),
-        Value::Integer(number) => Some(number.to_string().into()),
+        Value::Integer(number) if number.unsigned_abs() < 1 << f64::MANTISSA_DIGITS => {
+            Some(number.to_string().into())
+        }
+        #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]
+        Value::Integer(number) => Some(format_double(*number as f64).into()),
         Value::Number(number) => Some(format_double(*number).into()),
         _ => None,
     }

@@ -147,6 +147,7 @@ fn large_numbers_are_encoded_and_decoded_as_in_redis() {
         ("cjson.encode({[1700000000000001] = -12345678901234})", r#"{"1.7e+15":-12345678901234}"#),
         ("cjson.encode_number_precision(3) and cjson.encode({999, -999, 1234})", "[999,-999,1.23e+03]"),
         ("cjson.encode_invalid_numbers('null')", "null"),
+        ("bit.tohex(123456789012345678)", "ba630f35"),
         (r"cmsgpack.unpack('\207' .. ('\255'):rep(8))", "-1"),
         ("cmsgpack.pack(-2^63, 2^63)", r"\xd3\x80\x00\x00\x00\x00\x00\x00\x00\xca_\x00\x00\x00"),
         (r"table.concat({cmsgpack.unpack_limit('\1\2', 0)}, ' ')", "1 2"),
