@@ -7,6 +7,7 @@
 mod backup;
 mod etcd;
 mod log;
+mod restore;
 mod rows;
 mod snapshot;
 
@@ -19,6 +20,7 @@ use raftmap_state::{decode_result, encode_result};
 pub use backup::backup;
 pub use etcd::etcd_requests;
 pub use log::data_directory;
+pub use restore::redis_restore;
 pub use rows::state_rows;
 pub use snapshot::snapshot;
 
@@ -26,7 +28,7 @@ pub use snapshot::snapshot;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 21] = [
+pub const TARGETS: [Target; 22] = [
     ("command", command),
     ("answer", response),
     ("payload", payload),
@@ -45,6 +47,7 @@ pub const TARGETS: [Target; 21] = [
     ("redis_requests", raftmap_redis::fuzz::requests),
     ("redis_forwarded", raftmap_redis::fuzz::forwarded),
     ("redis_dump", raftmap_redis::fuzz::dump),
+    ("redis_restore", redis_restore),
     ("lua_json", raftmap_redis::fuzz::json),
     ("lua_message_pack", raftmap_redis::fuzz::message_pack),
     ("lua_struct", raftmap_redis::fuzz::structs),

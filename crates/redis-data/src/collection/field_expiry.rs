@@ -63,6 +63,17 @@ impl Collection {
         }
     }
 
+    /// The expiry times of all fields that have one, in ascending order.
+    pub(crate) fn expiry_times(&self) -> impl Iterator<Item = u64> {
+        let names = match &self.form {
+            Form::Large(large) if large.expiring > 0 => {
+                Some(large.rows.names(&[BY_TIME], &[BY_TIME + 1], false))
+            }
+            _ => None,
+        };
+        names.into_iter().flatten().filter_map(|name| decode_time_row(&name)).map(|(time_ms, _)| time_ms)
+    }
+
     /// Sets or removes the expiry time of a field that exists.
     pub(crate) fn set_expiry(&mut self, field: &[u8], time_ms: Option<u64>) {
         if time_ms.is_some() {

@@ -1,6 +1,7 @@
 //! What a command is: its properties, and how it runs.
 
 use bytes::Bytes;
+use raftmap_state::LEVEL_OF_LARGE_WRITES;
 
 use super::connection::ConnectionCommand;
 use super::key_positions::Keys;
@@ -13,6 +14,9 @@ use crate::reply::Reply;
 
 /// A command with more arguments claims memory before it runs.
 const FEW_WORDS_MAX: usize = 1000;
+
+/// The feature level of the first release with `DUMP` and `RESTORE`.
+const LEVEL_OF_DUMPS: u8 = 19;
 
 /// The result of a command.
 pub type Outcome = Result<Reply, Refusal>;
@@ -39,9 +43,23 @@ impl Command {
         matches!(self.name, "publish" | "spublish")
     }
 
-    /// A leader of an earlier release would close its link to a follower that forwards such a command.
-    pub fn is_new_at_level_15(&self) -> bool {
-        matches!(self.name, "bitcount" | "bitop" | "bitpos" | "pfadd" | "pfcount" | "pfmerge" | "spublish")
+    /// The feature level from which all servers know it, unless all that take forwarded commands do. An older leader
+    /// would close its link to a follower that forwards it.
+    #[inline]
+    pub fn level(&self) -> Option<u8> {
+        match self.name {
+            "bitcount" | "bitop" | "bitpos" | "pfadd" | "pfcount" | "pfmerge" | "spublish" => {
+                Some(LEVEL_OF_LARGE_WRITES)
+            }
+            "dump" | "restore" | "restore-asking" => Some(LEVEL_OF_DUMPS),
+            _ => None,
+        }
+    }
+
+    /// Whether it stores its arguments. `RESTORE` does not: it counts the elements in its payload.
+    #[inline]
+    fn stores_arguments(&self) -> bool {
+        self.grows && !matches!(self.name, "restore" | "restore-asking")
     }
 
     /// Whether its "keys" are channels.
@@ -68,14 +86,15 @@ impl Command {
     #[inline]
     pub fn largest_value(&self, words: &[Bytes]) -> usize {
         let is_script = matches!(self.run, Run::Connection(of) if of.is_script());
-        let has_values = self.grows || is_script || self.publishes();
+        let has_values = self.stores_arguments() || is_script || self.publishes();
         if has_values { words.iter().skip(1).map(Bytes::len).max().unwrap_or(0) } else { 0 }
     }
 
     /// Runs a command on keys with its arguments.
     pub fn run_on(&self, draft: &mut Draft, words: &[Bytes]) -> Outcome {
         draft.limits().check_value(self.largest_value(words))?;
-        let adding_bytes = if self.grows { words.iter().skip(1).map(Bytes::len).sum() } else { 0 };
+        let adding_bytes =
+            if self.stores_arguments() { words.iter().skip(1).map(Bytes::len).sum() } else { 0 };
         self.run_counted(draft, (self.effect(words), adding_bytes), words)
     }
 

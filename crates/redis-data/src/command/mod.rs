@@ -7,6 +7,7 @@ mod blocking;
 mod collections;
 mod connection;
 mod definition;
+mod dumps;
 mod expiry;
 mod field_expiry;
 mod hashes;
@@ -73,7 +74,14 @@ pub fn unknown(request: &Request) -> Refusal {
         }
         arguments.push_str(&format!("'{}' ", shown(word)));
     }
-    Refusal(
-        format!("ERR unknown command '{}', with args beginning with: {arguments}", shown(&request[0])).into(),
-    )
+    // With these, users, `redis-cli --rdb` and replicas ask for a copy of the data.
+    let asks_for_copy =
+        ["bgsave", "migrate", "psync", "save", "sync"].iter().any(|name| is(&request[0], name));
+    let advice = if asks_for_copy {
+        "(to copy the data, run `raftmap export --for-redis --out dump.rdb`)"
+    } else {
+        ""
+    };
+    let name = shown(&request[0]);
+    Refusal(format!("ERR unknown command '{name}', with args beginning with: {arguments}{advice}").into())
 }

@@ -12,8 +12,8 @@ use super::lists::End::{Left, Right};
 use super::ranges::By;
 use super::streams::{claims, entries, groups, info};
 use super::{
-    algebra, bit_fields, bits, blocking, collections, expiry, field_expiry, hashes, hyperloglogs, keys,
-    lists, ranges, sets, sorted_sets, streams, strings,
+    algebra, bit_fields, bits, blocking, collections, dumps, expiry, field_expiry, hashes, hyperloglogs,
+    keys, lists, ranges, sets, sorted_sets, streams, strings,
 };
 use crate::collection::Kind::{Hash, Set, SortedSet};
 use crate::draft::Draft;
@@ -88,6 +88,7 @@ pub static COMMANDS: &[Command] = &[
     draft("decr", 2, ONE, GROWS, strings::decr),
     draft("decrby", 3, ONE, GROWS, strings::decr_by),
     draft("del", -2, Keys::All, CHANGES, keys::del),
+    ranged("dump", 2, ONE, READS, dumps::dump),
     draft("exists", -2, Keys::All, READS, keys::exists),
     draft("expire", -3, ONE, CHANGES, expiry::expire),
     draft("expireat", -3, ONE, CHANGES, expiry::expire_at),
@@ -158,6 +159,8 @@ pub static COMMANDS: &[Command] = &[
     draft("publish", 3, ONE, CHANGES, keys::publish),
     draft("rename", 3, TWO, CHANGES, keys::rename),
     draft("renamenx", 3, TWO, CHANGES, keys::rename_new),
+    ranged("restore", -4, ONE, GROWS, dumps::restore),
+    ranged("restore-asking", -4, ONE, GROWS, dumps::restore),
     ranged("rpop", -2, ONE, CHANGES, |d, w| lists::pop(d, w, Right)),
     draft("rpoplpush", 3, TWO, GROWS, |d, w| lists::move_item(d, w, Right, Left)),
     draft("rpush", -3, ONE, GROWS, |d, w| lists::push(d, w, Right)),

@@ -26,7 +26,7 @@ impl Draft {
     }
 
     /// Checks that all servers know a type.
-    fn check_creation(&self, kind: Type) -> Result<(), Refusal> {
+    pub(crate) fn check_creation(&self, kind: Type) -> Result<(), Refusal> {
         match kind {
             Type::Collection(Kind::Set | Kind::SortedSet) if !self.supports_elements() => Err(NO_SETS),
             Type::List | Type::Stream => self.check_queues(),
@@ -233,7 +233,8 @@ impl Draft {
         len
     }
 
-    fn store_structure(&mut self, key: &Bytes, mut structure: Structure, expires: Expires) {
+    /// Replaces a key by a structure that is not empty.
+    pub(crate) fn store_structure(&mut self, key: &Bytes, mut structure: Structure, expires: Expires) {
         structure.take_is_changed();
         let now = Current { content: Content::Structure(Box::new(structure)), expires };
         let index = self.replace_slot(key, Some(now), self.running.adding_bytes.take());

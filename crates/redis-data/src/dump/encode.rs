@@ -1,4 +1,4 @@
-//! Encodes imported values as the Redis port stores them.
+//! Encodes imported and restored values as the Redis port stores them.
 
 use bytes::Bytes;
 use raftmap_state::{ElementChanges, LEVEL_OF_QUEUES};
@@ -7,21 +7,44 @@ use super::value::{StreamValue, Value};
 use crate::codec::LENGTH_BYTES;
 use crate::collection::{
     Collection, Forms, HEADER_BYTES, Kind, List, Pending, SORTED_MEMBER_BYTES_MAX, STREAM_NAME_BYTES_MAX,
-    Stream, Type, encode_collection, encode_score,
+    Stream, Structure, Type, encode_collection, encode_score,
 };
+use crate::memory::meter;
 
 impl Value {
     /// The name that `TYPE` returns for it.
     pub fn type_name(&self) -> &'static str {
-        let kind = match self {
+        self.kind().name()
+    }
+
+    pub(crate) fn kind(&self) -> Type {
+        match self {
             Self::String(_) => Type::String,
             Self::Hash(_) => Type::Collection(Kind::Hash),
             Self::Set(_) => Type::Collection(Kind::Set),
             Self::SortedSet(_) => Type::Collection(Kind::SortedSet),
             Self::List(_) => Type::List,
             Self::Stream(_) => Type::Stream,
+        }
+    }
+
+    /// The number of its elements, and their bytes.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        let sizes: Box<dyn Iterator<Item = usize>> = match self {
+            Self::String(value) => return (1, value.len()),
+            Self::Hash(fields) => Box::new(fields.iter().map(|(field, value, _)| field.len() + value.len())),
+            Self::Set(all) | Self::List(all) => Box::new(all.iter().map(Bytes::len)),
+            Self::SortedSet(members) => Box::new(members.iter().map(|(member, _)| member.len())),
+            Self::Stream(StreamValue { entries, groups, .. }) => {
+                let of_entries = entries.iter().map(|(_, words)| words.iter().map(Bytes::len).sum());
+                let of_groups = groups.iter().flat_map(|group| {
+                    let owners = group.pending.iter().map(|pending| &pending.consumer);
+                    group.consumers.iter().map(|it| &it.name).chain(owners).chain([&group.name])
+                });
+                Box::new(of_entries.chain(of_groups.map(Bytes::len)))
+            }
         };
-        kind.name()
+        sizes.fold((0, 0), |(elements, bytes), size| (elements + 1, size.saturating_add(bytes)))
     }
 
     /// The size of its largest part that is stored as one value.
@@ -70,16 +93,28 @@ impl Value {
             {
                 encode_collection(Kind::Hash, fields.into_iter().map(|(field, value, _)| (field, value)))
             }
+            value => value.into_structure(forms)?.encode().into_parts(),
+        })
+    }
+
+    /// Builds any value but a string. It is incomplete if the working memory is short.
+    pub(crate) fn into_structure(self, forms: Forms) -> Result<Structure, &'static str> {
+        Ok(match self {
+            Self::String(_) => return Err("that is a string"),
             Self::Hash(fields) => {
                 let mut hash = Collection::new(Kind::Hash, forms);
                 for (field, value, time_ms) in fields {
                     hash.set(field.clone(), value);
-                    hash.set_expiry(&field, time_ms.map(|time_ms| time_ms.max(1)));
+                    if let Some(time_ms) = time_ms {
+                        hash.set_expiry(&field, Some(time_ms.max(1)));
+                    }
                 }
-                hash.encode().into_parts()
+                Structure::Collection(hash)
             }
             Self::Set(members) => {
-                encode_collection(Kind::Set, members.into_iter().map(|member| (member, Bytes::new())))
+                let mut set = Collection::new(Kind::Set, forms);
+                members.into_iter().for_each(|member| _ = set.set(member, Bytes::new()));
+                Structure::Collection(set)
             }
             Self::SortedSet(members) => {
                 let mut set = Collection::new(Kind::SortedSet, forms);
@@ -92,27 +127,32 @@ impl Value {
                     }
                     set.set(member, encode_score(score));
                 }
-                set.encode().into_parts()
+                Structure::Collection(set)
             }
             Self::List(items) => {
                 let mut list = List::new();
                 items.into_iter().for_each(|item| list.push(false, item));
-                list.encode().into_parts()
+                Structure::List(list)
             }
-            Self::Stream(stream) => stream_of(stream)?.encode().into_parts(),
+            Self::Stream(stream) => Structure::Stream(stream_of(stream)?),
         })
     }
+}
+
+/// Unlike the other types, a stream does not stop growing by itself.
+fn while_memory_lasts<T>(all: impl IntoIterator<Item = T>) -> impl Iterator<Item = T> {
+    all.into_iter().take_while(|_| !meter::is_short())
 }
 
 fn stream_of(value: StreamValue) -> Result<Stream, &'static str> {
     const DAMAGED: &str = "whose stream is damaged";
     let mut stream = Stream::default();
-    for (id, fields) in &value.entries {
+    for (id, fields) in while_memory_lasts(&value.entries) {
         (*id > stream.head().last_id).then(|| stream.add(*id, fields)).ok_or(DAMAGED)?;
     }
     let (last_id, added) = (value.last_id.max(stream.head().last_id), value.added.max(stream.head().added));
     stream.set_ids(last_id, value.max_deleted_id, added).map_err(|_| DAMAGED)?;
-    for given in value.groups {
+    for given in while_memory_lasts(value.groups) {
         let owners = given.pending.iter().map(|pending| &pending.consumer);
         if given
             .consumers
@@ -125,11 +165,9 @@ fn stream_of(value: StreamValue) -> Result<Stream, &'static str> {
             return Err("with a group or consumer whose name is too long");
         }
         let mut group = stream.create_group(given.name, given.last_id, given.read);
-        given
-            .consumers
-            .iter()
+        while_memory_lasts(&given.consumers)
             .for_each(|it| stream.see_consumer(&mut group, &it.name, it.seen_ms, it.active_ms));
-        for it in given.pending {
+        for it in while_memory_lasts(given.pending) {
             if stream.consumer(&group, &it.consumer).is_none() {
                 stream.see_consumer(&mut group, &it.consumer, it.delivered_ms, None);
             }

@@ -34,7 +34,7 @@ pub(super) fn expiring_redis(input: &mut Input<impl BufRead>, base_ms: u64) -> R
 
 /// Each value is followed by its expiry time, or 0.
 pub(super) fn expiring_packed(input: &mut Input<impl BufRead>) -> Result<Value> {
-    let elements = listpack(input.string()?)?;
+    let elements = input.packed(listpack)?;
     let fields = tuples(&elements)?.iter().cloned().map(|[field, value, time]| {
         let time_ms = parse(&time)?;
         Ok((field, value, (time_ms != 0).then_some(time_ms)))

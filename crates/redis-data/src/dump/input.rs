@@ -5,17 +5,30 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
-use super::error::{DumpError, Result};
+use super::budget::Budget;
+use super::error::{DumpError, Result, ensure};
+use crate::limits::WORD_BYTES;
 
 /// The most bytes that are allocated for a string before they have been read.
 const MAX_RESERVED_BYTES: usize = 64 * 1024;
 
-pub(super) struct Input<R>(pub(super) R);
+/// In LZF, three bytes give at most 264.
+const COMPRESSION_FACTOR_MAX: usize = 88;
+
+pub(super) struct Input<R> {
+    pub(super) source: R,
+    /// For all that is decoded, even if it is freed again.
+    budget: Budget,
+}
 
 impl<R: BufRead> Input<R> {
+    pub(super) fn new(source: R, budget: Budget) -> Self {
+        Self { source, budget }
+    }
+
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {
         let mut bytes = [0; N];
-        self.0.read_exact(&mut bytes)?;
+        self.source.read_exact(&mut bytes)?;
         Ok(bytes)
     }
 
@@ -50,14 +63,19 @@ impl<R: BufRead> Input<R> {
     }
 
     pub(super) fn string(&mut self) -> Result<Bytes> {
+        self.budget.spend(WORD_BYTES)?;
         Ok(match self.byte()? {
             0xc0 => decimal(i8::from_le_bytes(self.array()?).into()),
             0xc1 => decimal(i16::from_le_bytes(self.array()?).into()),
             0xc2 => decimal(i32::from_le_bytes(self.array()?).into()),
             0xc3 => {
+                const INVALID: &str = "invalid compressed string";
                 let (compressed_size, size) = (self.number()?, self.number()?);
-                let plain = decompress(&self.bytes(compressed_size)?, size);
-                plain.ok_or(DumpError::Damaged("invalid compressed string"))?.into()
+                let compressed = self.bytes(compressed_size)?;
+                let plain_bytes = usize::try_from(size).unwrap_or(usize::MAX);
+                ensure(plain_bytes / COMPRESSION_FACTOR_MAX <= compressed.len(), INVALID)?;
+                self.budget.spend(plain_bytes)?;
+                decompress(&compressed, size).ok_or(DumpError::Damaged(INVALID))?.into()
             }
             first => {
                 let size = self.number_after(first)?;
@@ -66,9 +84,18 @@ impl<R: BufRead> Input<R> {
         })
     }
 
+    /// Reads a string, and returns the elements that are packed into it.
+    pub(super) fn packed(
+        &mut self,
+        unpack: fn(Bytes, &mut Budget) -> Result<Vec<Bytes>>,
+    ) -> Result<Vec<Bytes>> {
+        unpack(self.string()?, &mut self.budget)
+    }
+
     fn bytes(&mut self, size: u64) -> Result<Vec<u8>> {
         let mut bytes = reserve(size);
-        let read = self.0.by_ref().take(size).read_to_end(&mut bytes)?;
+        let read = self.source.by_ref().take(size).read_to_end(&mut bytes)?;
+        self.budget.spend(read)?;
         if read as u64 == size { Ok(bytes) } else { Err(DumpError::Truncated) }
     }
 
@@ -84,7 +111,12 @@ impl<R: BufRead> Input<R> {
 
     /// Reads a count and that many items. `item` must consume input, so a false count soon fails.
     pub(super) fn list<T>(&mut self, mut item: impl FnMut(&mut Self) -> Result<T>) -> Result<Vec<T>> {
-        (0..self.number()?).map(|_| item(self)).collect()
+        let len = self.number()?;
+        let counted = |_| {
+            self.budget.spend(size_of::<T>().saturating_sub(WORD_BYTES))?;
+            item(self)
+        };
+        (0..len).map(counted).collect()
     }
 
     /// Like [`Self::list`], without results.
@@ -105,7 +137,7 @@ fn reserve(size: u64) -> Vec<u8> {
     Vec::with_capacity(usize::try_from(size).unwrap_or(usize::MAX).min(MAX_RESERVED_BYTES))
 }
 
-/// Decompresses LZF. Three bytes give at most 264, so the output is at most 88 times as large as the input.
+/// Decompresses LZF.
 fn decompress(mut input: &[u8], size: u64) -> Option<Vec<u8>> {
     let mut output = reserve(size);
     while let Some(&control) = input.split_off_first() {

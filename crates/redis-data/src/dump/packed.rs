@@ -2,8 +2,10 @@
 
 use bytes::{Buf, Bytes};
 
+use super::budget::Budget;
 use super::error::{DumpError, Result, ensure};
 use super::input::decimal;
+use crate::limits::WORD_BYTES;
 
 const END: u8 = 0xff;
 
@@ -33,13 +35,18 @@ impl Cursor {
     }
 
     /// Reads elements up to the end marker. `element` gets the first byte of each.
-    fn elements(mut self, mut element: impl FnMut(&mut Self, u8) -> Result<Bytes>) -> Result<Vec<Bytes>> {
+    fn elements(
+        mut self,
+        budget: &mut Budget,
+        mut element: impl FnMut(&mut Self, u8) -> Result<Bytes>,
+    ) -> Result<Vec<Bytes>> {
         let mut elements = Vec::new();
         loop {
             match self.byte()? {
                 END => break,
                 first => elements.push(element(&mut self, first)?),
             }
+            budget.spend(WORD_BYTES)?;
         }
         ensure(self.0.is_empty(), "a packed value has bytes after its end")?;
         Ok(elements)
@@ -96,18 +103,19 @@ impl Cursor {
 }
 
 /// Unpacks a listpack, the encoding since Redis 7.0.
-pub(super) fn listpack(bytes: Bytes) -> Result<Vec<Bytes>> {
-    counted(bytes, 0, Cursor::listpack_element)
+pub(super) fn listpack(bytes: Bytes, budget: &mut Budget) -> Result<Vec<Bytes>> {
+    counted(bytes, budget, 0, Cursor::listpack_element)
 }
 
 /// Unpacks a ziplist, the encoding before Redis 7.0.
-pub(super) fn ziplist(bytes: Bytes) -> Result<Vec<Bytes>> {
-    counted(bytes, 4, Cursor::ziplist_element)
+pub(super) fn ziplist(bytes: Bytes, budget: &mut Budget) -> Result<Vec<Bytes>> {
+    counted(bytes, budget, 4, Cursor::ziplist_element)
 }
 
 /// Both headers have the total size, then `unused_bytes`, then the element count.
 fn counted(
     bytes: Bytes,
+    budget: &mut Budget,
     unused_bytes: usize,
     element: fn(&mut Cursor, u8) -> Result<Bytes>,
 ) -> Result<Vec<Bytes>> {
@@ -115,25 +123,26 @@ fn counted(
     ensure(cursor.size(4)? == size, "a packed value has the wrong size")?;
     cursor.take(unused_bytes)?;
     let count = cursor.size(2)?;
-    let elements = cursor.elements(element)?;
+    let elements = cursor.elements(budget, element)?;
     ensure(count == UNCOUNTED || count == elements.len(), "a packed value has the wrong count")?;
     Ok(elements)
 }
 
 /// Unpacks a set of integers.
-pub(super) fn intset(bytes: Bytes) -> Result<Vec<Bytes>> {
+pub(super) fn intset(bytes: Bytes, budget: &mut Budget) -> Result<Vec<Bytes>> {
     let mut cursor = Cursor(bytes);
     let (width, count) = (cursor.size(4)?, cursor.size(4)?);
     ensure(matches!(width, 2 | 4 | 8) && count.checked_mul(width) == Some(cursor.0.len()), "invalid intset")?;
+    budget.spend(count.saturating_mul(WORD_BYTES))?;
     (0..count).map(|_| cursor.integer(width)).collect()
 }
 
 /// Unpacks the alternating fields and values of a hash from before Redis 2.6.
-pub(super) fn zipmap(bytes: Bytes) -> Result<Vec<Bytes>> {
+pub(super) fn zipmap(bytes: Bytes, budget: &mut Budget) -> Result<Vec<Bytes>> {
     let mut cursor = Cursor(bytes);
     let _count = cursor.byte()?;
     let mut is_value = false;
-    cursor.elements(|cursor, first| {
+    cursor.elements(budget, |cursor, first| {
         let size = if first == 0xfe { cursor.size(4)? } else { first.into() };
         let padding = if is_value { cursor.size(1)? } else { 0 };
         is_value = !is_value;

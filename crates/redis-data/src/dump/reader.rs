@@ -4,6 +4,7 @@ use std::io::BufRead;
 
 use bytes::Bytes;
 
+use super::budget::Budget;
 use super::error::{DumpError, Result, ensure};
 use super::input::{Input, parse};
 use super::packed::{intset, listpack, tuples, ziplist, zipmap};
@@ -11,13 +12,16 @@ use super::value::Value;
 use super::{hashes, skip, streams};
 
 /// The server that wrote a file. The two assign the numbers from 22 to 243 independently.
-#[derive(Clone, Copy)]
-enum Server {
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Server {
     Redis,
     Valkey,
 }
 
 use Server::{Redis, Valkey};
+
+/// Precedes a key to which modules have attached data.
+pub(super) const KEY_METADATA: u8 = 243;
 
 /// Returns whether a file with these first bytes is a dump file. It needs at least nine.
 pub fn is_dump(head: &[u8]) -> bool {
@@ -63,7 +67,7 @@ pub struct Reader<R: BufRead> {
 impl<R: BufRead> Reader<R> {
     /// Reads the header.
     pub fn new(input: R) -> Result<Self, DumpError> {
-        let mut input = Input(input);
+        let mut input = Input::new(input, Budget::UNLIMITED);
         let head = match input.array::<9>() {
             Err(DumpError::Truncated) => return Err(DumpError::NotADump),
             head => head?,
@@ -89,9 +93,9 @@ impl<R: BufRead> Reader<R> {
                 (245, _) => return input.string().map(|_code| Some(Item::Functions)),
                 (244, _) => input.skip_numbers(3)?, // The size of a cluster slot.
                 (243, Valkey) => return Err(DumpError::SlotMigration),
-                (243, Redis) => skip::key_metadata(input)?,
+                (KEY_METADATA, Redis) => skip::key_metadata(input)?,
                 (code, _) => {
-                    let decode = self.decoder(code)?;
+                    let decode = decoder(code, self.server).ok_or_else(|| self.unknown(code))?;
                     let key = self.input.string()?;
                     let value = match decode {
                         Decoder::Read(read) => Ok(read(&mut self.input)?),
@@ -107,56 +111,12 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
-    fn decoder(&self, code: u8) -> Result<Decoder<R>> {
-        use Decoder::{Read, Skip};
-        Ok(match (code, self.server) {
-            (0, _) => Read(|input| input.string().map(Value::String)),
-
-            (1, _) => Read(|input| input.list(Input::string).map(Value::List)),
-            (10, _) => Read(|input| ziplist(input.string()?).map(Value::List)),
-            (14, _) => Read(|input| quicklist(input, |input| ziplist(input.string()?))),
-            (18, _) => Read(|input| quicklist(input, quicklist_node)),
-
-            (2, _) => Read(|input| input.list(Input::string).map(Value::Set)),
-            (11, _) => Read(|input| intset(input.string()?).map(Value::Set)),
-            (20, _) => Read(|input| listpack(input.string()?).map(Value::Set)),
-
-            (3, _) => Read(|input| plain_sorted_set(input, Input::text_score)),
-            (5, _) => Read(|input| plain_sorted_set(input, |input| input.array().map(f64::from_le_bytes))),
-            (12, _) => Read(|input| packed_sorted_set(&ziplist(input.string()?)?)),
-            (17, _) => Read(|input| packed_sorted_set(&listpack(input.string()?)?)),
-
-            (4, _) => Read(hashes::plain),
-            (9, _) => Read(|input| hashes::packed(&zipmap(input.string()?)?)),
-            (13, _) => Read(|input| hashes::packed(&ziplist(input.string()?)?)),
-            (16, _) => Read(|input| hashes::packed(&listpack(input.string()?)?)),
-            (22, Valkey) => Read(hashes::expiring_valkey),
-            // Types 24 and 25 start with the earliest expiry time. Their pre-release forms 22 and 23 do not.
-            (22, Redis) => Read(|input| hashes::expiring_redis(input, 1)),
-            (23, Redis) => Read(hashes::expiring_packed),
-            (24, Redis) => Read(|input| {
-                let earliest_ms = u64::from_le_bytes(input.array()?);
-                hashes::expiring_redis(input, earliest_ms)
-            }),
-            (25, Redis) => Read(|input| input.time_ms().and_then(|_| hashes::expiring_packed(input))),
-
-            (15, _) => Read(|input| streams::read(input, 1).map(Value::Stream)),
-            (19, _) => Read(|input| streams::read(input, 2).map(Value::Stream)),
-            (21, _) => Read(|input| streams::read(input, 3).map(Value::Stream)),
-            (26, Redis) => Read(|input| streams::read(input, 4).map(Value::Stream)),
-            (27, Redis) => Read(|input| streams::read(input, 5).map(Value::Stream)),
-
-            (6, _) => return Err(DumpError::OldModule),
-            (7, _) => Skip(skip::module),
-            (28, Redis) => Skip(skip::array),
-
-            (_, Redis) => {
-                return Err(DumpError::Unknown { code, version: format!("REDIS{:04}", self.version) });
-            }
-            (_, Valkey) => {
-                return Err(DumpError::Unknown { code, version: format!("VALKEY{:03}", self.version) });
-            }
-        })
+    fn unknown(&self, code: u8) -> DumpError {
+        match (code, self.server) {
+            (6, _) => DumpError::OldModule,
+            (_, Redis) => DumpError::Unknown { code, version: format!("REDIS{:04}", self.version) },
+            (_, Valkey) => DumpError::Unknown { code, version: format!("VALKEY{:03}", self.version) },
+        }
     }
 }
 
@@ -174,13 +134,60 @@ impl<R: BufRead> Iterator for Reader<R> {
 }
 
 /// How to read the value of a type. It is chosen before the key is read: an unknown opcode has no key.
-enum Decoder<R> {
+pub(super) enum Decoder<R> {
     Read(fn(&mut Input<R>) -> Result<Value>),
     /// Returns the name of the type.
     Skip(fn(&mut Input<R>) -> Result<String>),
 }
 
-fn is_empty(value: &Value) -> bool {
+/// `None` for an unknown type.
+pub(super) fn decoder<R: BufRead>(code: u8, server: Server) -> Option<Decoder<R>> {
+    use Decoder::{Read, Skip};
+    Some(match (code, server) {
+        (0, _) => Read(|input| input.string().map(Value::String)),
+
+        (1, _) => Read(|input| input.list(Input::string).map(Value::List)),
+        (10, _) => Read(|input| input.packed(ziplist).map(Value::List)),
+        (14, _) => Read(|input| quicklist(input, |input| input.packed(ziplist))),
+        (18, _) => Read(|input| quicklist(input, quicklist_node)),
+
+        (2, _) => Read(|input| input.list(Input::string).map(Value::Set)),
+        (11, _) => Read(|input| input.packed(intset).map(Value::Set)),
+        (20, _) => Read(|input| input.packed(listpack).map(Value::Set)),
+
+        (3, _) => Read(|input| plain_sorted_set(input, Input::text_score)),
+        (5, _) => Read(|input| plain_sorted_set(input, |input| input.array().map(f64::from_le_bytes))),
+        (12, _) => Read(|input| packed_sorted_set(&input.packed(ziplist)?)),
+        (17, _) => Read(|input| packed_sorted_set(&input.packed(listpack)?)),
+
+        (4, _) => Read(hashes::plain),
+        (9, _) => Read(|input| hashes::packed(&input.packed(zipmap)?)),
+        (13, _) => Read(|input| hashes::packed(&input.packed(ziplist)?)),
+        (16, _) => Read(|input| hashes::packed(&input.packed(listpack)?)),
+        (22, Valkey) => Read(hashes::expiring_valkey),
+        // Types 24 and 25 start with the earliest expiry time. Their pre-release forms 22 and 23 do not.
+        (22, Redis) => Read(|input| hashes::expiring_redis(input, 1)),
+        (23, Redis) => Read(hashes::expiring_packed),
+        (24, Redis) => Read(|input| {
+            let earliest_ms = u64::from_le_bytes(input.array()?);
+            hashes::expiring_redis(input, earliest_ms)
+        }),
+        (25, Redis) => Read(|input| input.time_ms().and_then(|_| hashes::expiring_packed(input))),
+
+        (15, _) => Read(|input| streams::read(input, 1).map(Value::Stream)),
+        (19, _) => Read(|input| streams::read(input, 2).map(Value::Stream)),
+        (21, _) => Read(|input| streams::read(input, 3).map(Value::Stream)),
+        (26, Redis) => Read(|input| streams::read(input, 4).map(Value::Stream)),
+        (27, Redis) => Read(|input| streams::read(input, 5).map(Value::Stream)),
+
+        (7, _) => Skip(skip::module),
+        (28, Redis) => Skip(skip::array),
+
+        _ => return None,
+    })
+}
+
+pub(super) fn is_empty(value: &Value) -> bool {
     match value {
         Value::String(_) | Value::Stream(_) => false,
         Value::Hash(fields) => fields.is_empty(),
@@ -202,7 +209,7 @@ fn quicklist<R: BufRead>(
 fn quicklist_node(input: &mut Input<impl BufRead>) -> Result<Vec<Bytes>> {
     match input.number()? {
         1 => Ok(vec![input.string()?]),
-        2 => listpack(input.string()?),
+        2 => input.packed(listpack),
         _ => Err(DumpError::Damaged("invalid node in a list")),
     }
 }

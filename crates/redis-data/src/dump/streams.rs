@@ -8,6 +8,7 @@
 //! | 4 | 8.6 | The IDs of idempotent producers |
 //! | 5 | 8.8 | Pending entries that `XNACK` has released |
 
+use std::collections::HashSet;
 use std::io::BufRead;
 use std::str::FromStr;
 
@@ -21,11 +22,11 @@ use crate::collection::StreamId;
 
 /// Flags of an entry.
 const DELETED: u64 = 1;
-const SAME_FIELDS: u64 = 2;
+pub(super) const SAME_FIELDS: u64 = 2;
 
 pub(super) fn read(input: &mut Input<impl BufRead>, version: u8) -> Result<StreamValue> {
     let mut entries = Vec::new();
-    input.each(|input| node(&input.string()?, &listpack(input.string()?)?, &mut entries))?;
+    input.each(|input| node(&input.string()?, &input.packed(listpack)?, &mut entries))?;
     let length = input.number()?;
     let mut stream = StreamValue { entries, last_id: id(input)?, added: length, ..StreamValue::default() };
     if version >= 2 {
@@ -36,14 +37,21 @@ pub(super) fn read(input: &mut Input<impl BufRead>, version: u8) -> Result<Strea
     ensure(stream.entries.len() as u64 == length && length <= stream.added, "a stream has the wrong length")?;
     ensure(
         stream.entries.is_sorted_by(|a, b| a.0 < b.0)
+            && stream.entries.first().is_none_or(|first| first.0 > 0)
             && stream.entries.last().is_none_or(|last| last.0 <= stream.last_id),
         "the IDs of a stream are out of order",
     )?;
     stream.groups = input.list(|input| group(input, version, &stream))?;
+    ensure(are_distinct(stream.groups.iter().map(|group| &group.name)), "a group occurs twice")?;
     if version >= 4 {
         skip_producers(input)?;
     }
     Ok(stream)
+}
+
+fn are_distinct<'a>(mut names: impl Iterator<Item = &'a Bytes>) -> bool {
+    let mut seen = HashSet::new();
+    names.all(|name| seen.insert(name))
 }
 
 fn join(time_ms: u64, sequence: u64) -> StreamId {
@@ -73,9 +81,10 @@ impl<'a> Elements<'a> {
 
 /// Appends the entries of a node. Their IDs are relative to its key, and they may share its master fields.
 fn node(key: &[u8], elements: &[Bytes], entries: &mut Vec<(StreamId, Vec<Bytes>)>) -> Result<()> {
-    ensure(key.len() == 16, "invalid ID in a stream")?;
-    let mut key = Input(key);
-    let (time_ms, sequence) = (u64::from_be_bytes(key.array()?), u64::from_be_bytes(key.array()?));
+    let (&[time_ms, sequence], []) = key.as_chunks() else {
+        return Err(DumpError::Damaged("invalid ID in a stream"));
+    };
+    let (time_ms, sequence) = (u64::from_be_bytes(time_ms), u64::from_be_bytes(sequence));
     let mut elements = Elements(elements);
     let _live_and_deleted_counts = elements.take(2)?;
     let master_fields = elements.number().and_then(|count| elements.take(count))?;
@@ -113,28 +122,33 @@ fn group(input: &mut Input<impl BufRead>, version: u8, stream: &StreamValue) -> 
         Ok(PendingValue { id, consumer: Bytes::new(), delivered_ms, deliveries: input.number()? })
     })?;
     ensure(pending.is_sorted_by(|a, b| a.id < b.id), "the pending entries of a stream are out of order")?;
-    let consumers = input.list(|input| consumer(input, version, &mut pending))?;
+    let mut is_claimed = vec![false; pending.len()];
+    let mut claim = |id, name: &Bytes| {
+        let at = pending.binary_search_by_key(&id, |entry| entry.id);
+        let at = at.map_err(|_| DumpError::Damaged("a consumer has an entry that is not pending"))?;
+        pending[at].consumer = name.clone();
+        ensure(!std::mem::replace(&mut is_claimed[at], true), "an entry is pending twice")
+    };
+    let consumers = input.list(|input| consumer(input, version, &mut claim))?;
+    ensure(are_distinct(consumers.iter().map(|consumer| &consumer.name)), "a consumer occurs twice")?;
     if version >= 5 {
         // No consumer has claimed the released entries, so their consumer stays empty.
         input.each(|input| raw_id(input).map(drop))?;
+    } else {
+        ensure(!is_claimed.contains(&false), "a pending entry has no consumer")?;
     }
     Ok(GroupValue { name, last_id, read, consumers, pending })
 }
 
-/// Reads a consumer, and assigns its pending entries to it.
+/// Reads a consumer. `claim` gets the ID of each of its pending entries, and its name.
 fn consumer(
     input: &mut Input<impl BufRead>,
     version: u8,
-    pending: &mut [PendingValue],
+    mut claim: impl FnMut(StreamId, &Bytes) -> Result<()>,
 ) -> Result<ConsumerValue> {
     let (name, seen_ms) = (input.string()?, input.time_ms()?.unwrap_or(0));
     let active_ms = if version >= 3 { input.time_ms()? } else { Some(seen_ms) };
-    input.each(|input| {
-        let at = pending.binary_search_by_key(&raw_id(input)?, |entry| entry.id);
-        let at = at.map_err(|_| DumpError::Damaged("a consumer has an entry that is not pending"))?;
-        pending[at].consumer = name.clone();
-        Ok(())
-    })?;
+    input.each(|input| claim(raw_id(input)?, &name))?;
     Ok(ConsumerValue { name, seen_ms, active_ms })
 }
 

@@ -35,6 +35,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use futures::FutureExt;
+use raftmap::ReadAndWrite;
 use raftmap_redis_data::limits::Size;
 use tokio::sync::oneshot;
 
@@ -68,9 +69,8 @@ pub(crate) async fn run(
     mut snapshot: Option<Snapshot>,
 ) -> Vec<UnitResult> {
     let units = within_size(units);
-    let has_new_command =
-        || units.iter().flat_map(|unit| unit.steps()).any(|step| step.command.is_new_at_level_15());
-    let may_forward = origin == Origin::Client && (!has_new_command() || map.takes_large_writes());
+    let levels = || units.iter().flat_map(|unit| unit.steps()).filter_map(|step| step.command.level());
+    let may_forward = origin == Origin::Client && levels().all(|level| level <= map.node.feature_level());
     loop {
         match run_once(runner, map, units, may_forward, snapshot.take()).await {
             Progress::Done(results) => return results,

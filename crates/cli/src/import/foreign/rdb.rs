@@ -2,13 +2,12 @@
 
 use std::io::{self, BufRead, Read};
 
-use crc::{CRC_64_REDIS, Crc, Digest, Table};
-use raftmap_redis::dump::{DumpError, Item, Reader, is_dump};
+use crc::{Digest, Table};
+use raftmap_redis::dump::{CHECKSUM, DumpError, Item, Reader, is_dump};
 
 use super::error::ForeignError;
 use crate::import::redis::redis_copy::RedisCopy;
 
-static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 /// Dumps with a lower header have no checksum.
 const FIRST_WITH_CHECKSUM: &[u8] = b"REDIS0005";
 /// How much of what follows a dump is examined.

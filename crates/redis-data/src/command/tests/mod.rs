@@ -2,6 +2,7 @@
 
 mod bits;
 mod counting;
+mod dumps;
 mod kept_ranks;
 mod members;
 mod models;
