@@ -9,6 +9,7 @@
 //! acknowledged.
 
 mod etcd;
+mod existing_keys;
 mod foreign;
 mod input;
 mod input_format;
@@ -31,6 +32,7 @@ use raftmap_state::internal::is_timer;
 use raftmap_state::{LEVEL_FIRST, MapName};
 use serde_json::json;
 
+use self::existing_keys::ExistingKeys;
 use self::input::hashed::Hashed;
 use self::input::last_lines::LastLines;
 use self::input::source::Source;
@@ -39,6 +41,7 @@ use self::left_out::LeftOut;
 use self::lines::{Format, Line, LineError, Lines};
 use self::progress::{ImportIdentity, Progress, ProgressError, progress_bar};
 use self::redis::redis_copy::{Databases, RedisCopy};
+use self::redis::running_redis::names_database;
 use self::send::batches::{Batches, bytes_of, has_large_part, write_batch};
 use self::send::in_flight::InFlight;
 use self::send::sizes::Largest;
@@ -74,6 +77,8 @@ Examples:
 ///
 /// If several lines have the same key, the last one wins. The form of all lines, and the size of their keys and values, are checked
 /// before anything is written; permissions and the elements of Redis collections are not.
+///
+/// Keys that the map already has stay, unless the file has them, too. Standard error says if there are any.
 ///
 /// An import that fails may have written some lines, unless the exit code is 1. Run it again to continue: afterwards the map has exactly the
 /// entries of the file, for all keys in it. FILE.progress records the progress, a hash of the file and the cluster. If the file or the
@@ -187,8 +192,12 @@ impl Import {
             let message = "only etcd clients and --from-etcd write to the map etcd: choose another --map";
             return Err(Failure::Usage(format!("{message}\nNothing was written.")));
         }
+        let mut existing = ExistingKeys::of_map(self.connect.map()?);
         let new_copy = || {
             let databases = if self.connect.map()?.is_empty() { Databases::All } else { Databases::First };
+            if databases == Databases::All && !self.from_redis.as_deref().is_some_and(names_database) {
+                existing = ExistingKeys::of_databases();
+            }
             self.connect.block_on(async {
                 let client = self.connect.bulk_client().await?.pinned();
                 Ok(RedisCopy::new(
@@ -203,15 +212,21 @@ impl Import {
             None => Source::open(self.path(), self.format, self.empty_values, new_copy)?,
         };
         let (began, mut counts) = (Instant::now(), Counts::default());
+        if sources.is_empty() {
+            self.connect.block_on(async {
+                existing.look(&self.connect.client().await?).await;
+                Ok(())
+            })?;
+        }
         for source in sources {
             let is_partly_written = counts.done > 0;
-            let imported = self.import(source, &mut counts);
+            let imported = self.import(source, &mut existing, &mut counts);
             imported.map_err(|failure| if is_partly_written { failure.after_a_write() } else { failure })?;
         }
         if counts.lines == 0 {
             note!("raftmap: {} has no entries", self.path().display());
         }
-        let reported = self.report(&counts, &left_out, began.elapsed().as_secs_f64());
+        let reported = self.report(&counts, &left_out, &existing, began.elapsed().as_secs_f64());
         if self.strict && left_out.is_incomplete() {
             return Err(Failure::Incomplete(format!(
                 "the import is incomplete{}\nEverything else was written. Keep the source until you have moved what is missing.",
@@ -222,7 +237,7 @@ impl Import {
     }
 
     /// Writes the lines of one source, and adds to `total`.
-    fn import(&self, source: Source, total: &mut Counts) -> Result<(), Failure> {
+    fn import(&self, source: Source, existing: &mut ExistingKeys, total: &mut Counts) -> Result<(), Failure> {
         let (map, Source { mut file, format, database }) = (source.map(), source);
         let (mut content, mut needed) = (Hashed::new(&file), (0, 0));
         let (mut timers, mut has_large_parts, mut largest) = (Vec::new(), false, Largest::default());
@@ -257,6 +272,11 @@ impl Import {
             if let Some(progress) = &progress {
                 progress.check_map(&client).await?;
             }
+            // An import that continues would find its own keys.
+            if progress.as_ref().is_none_or(|progress| progress.through() == 0) {
+                existing.look(&client).await;
+            }
+            existing.stop_looking();
             // The times of a running Redis were computed with this machine's clock.
             let time =
                 if has_times && self.from_redis.is_none() { ClusterTime::of(&client).await? } else { None };
@@ -397,7 +417,13 @@ impl Import {
         if check.is_complete() { Ok(counts) } else { Err(Stop::Changed(String::new())) }
     }
 
-    fn report(&self, counts: &Counts, left_out: &LeftOut, seconds: f64) -> Result<(), Failure> {
+    fn report(
+        &self,
+        counts: &Counts,
+        left_out: &LeftOut,
+        existing: &ExistingKeys,
+        seconds: f64,
+    ) -> Result<(), Failure> {
         let Counts { lines, keys, skipped, done, expired } = *counts;
         let written = done - expired;
         let map = self.connect.map()?;
@@ -410,6 +436,7 @@ impl Import {
                 "skipped": skipped,
                 "expired": expired,
                 "left_out": left_out.keys(),
+                "maps_with_keys": existing.found(),
                 "seconds": seconds,
             }));
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -108,7 +109,7 @@ fn an_import_reports_once_that_etcd_leases_are_not_imported() {
     let leased = |key: &str| format!("{{\"key\":\"{key}\",\"value\":\"MQ==\",\"lease\":7587}}");
     let stderr = import(&format!("{},{}", leased("YQ=="), leased("Yg==")));
     assert_eq!(stderr.matches("some keys have a lease in etcd").count(), 1, "{stderr}");
-    assert_eq!(import("{\"key\":\"Yw==\",\"value\":\"MQ==\"}"), "");
+    assert!(!import("{\"key\":\"Yw==\",\"value\":\"MQ==\"}").contains("lease"));
 }
 
 #[test]
@@ -296,16 +297,22 @@ pub(crate) struct RealRedis(#[expect(dead_code, reason = "kept for its drop")] P
 
 impl RealRedis {
     pub(crate) fn start(folder: &Path) -> Self {
-        let socket = folder.join("redis");
         // The Debian package with the tools contains the server under another name. The program selects its role by the
         // name it is called by.
-        let program = ["redis-server", "redis-check-rdb"].into_iter().find_map(|name| {
+        Self::start_one_of(&["redis-server", "redis-check-rdb"], folder)
+    }
+
+    /// Starts the first of these programs that is installed.
+    pub(crate) fn start_one_of(names: &[&str], folder: &Path) -> Self {
+        let socket = folder.join("redis");
+        let program = names.iter().find_map(|name| {
             let mut command = Command::new(name);
             command.arg0("redis-server").args(["--port", "0", "--save", "", "--dir"]).arg(folder);
+            command.args(["--sanitize-dump-payload", "yes"]);
             command.arg("--unixsocket").arg(&socket).stdout(Stdio::null()).spawn().ok()
         });
-        let program = Process::new(program.expect("redis-server must be on the PATH"));
-        wait_until("Redis listens", || socket.exists());
+        let program = Process::new(program.unwrap_or_else(|| panic!("{} must be on the PATH", names[0])));
+        wait_until("Redis listens", || UnixStream::connect(&socket).is_ok());
         Self(program, socket)
     }
 
@@ -391,10 +398,14 @@ fn redis_reply_in(one: &OneServer, database: u8, line: &str) -> String {
     lines_of(redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>()).query(&mut client).unwrap())
 }
 
-pub(crate) fn redis_client(one: &OneServer, database: u8) -> redis::Connection {
+pub(crate) fn redis_address(one: &OneServer) -> String {
     let ready = fs::read(one.cluster.data_dir(SERVER).with_file_name("ready")).unwrap();
     let ready: serde_json::Value = serde_json::from_slice(&ready).unwrap();
-    let url = format!("redis://{}/{database}", ready["redis"].as_str().unwrap());
+    ready["redis"].as_str().unwrap().to_owned()
+}
+
+pub(crate) fn redis_client(one: &OneServer, database: u8) -> redis::Connection {
+    let url = format!("redis://{}/{database}", redis_address(one));
     let client = redis::Client::open(url).unwrap().get_connection_with_timeout(TEST_TIMEOUT).unwrap();
     client.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
     client
