@@ -28,7 +28,7 @@ Exit codes:
   4    no such key (get, revert), the key was not as expected (cas, extend, revert), or it was locked (lock)
   5    the server stopped (serve): its disk failed, an internal error occurred, or it was removed from the cluster
   6    damaged data directory (check, recover) or backup (check, restore, revert)
-  7    some data was left out, and the rest was written (import --strict)
+  7    some data was left out, and the rest was written (import --strict, export --target)
   130  interrupted";
 
 /// The end of a command's `--help`: the exit codes, then the examples. These come last so that they stay on the screen.
@@ -64,7 +64,7 @@ pub(crate) enum Failure {
     /// The data or the backup is damaged.
     #[error("{0}")]
     Damaged(String),
-    /// An import has left out some data, and written the rest.
+    /// An import or export has left out some data, and written the rest.
     #[error("{0}")]
     Incomplete(String),
     #[error("interrupted")]

@@ -53,7 +53,7 @@ pub(crate) struct Backup {
 }
 
 /// The maximum number of attempts. Each one may use another server.
-const ATTEMPTS_MAX: u32 = 5;
+pub(crate) const ATTEMPTS_MAX: u32 = 5;
 
 impl Backup {
     pub(crate) fn run(self) -> Result<(), Failure> {
@@ -113,7 +113,7 @@ pub(crate) fn summary_text(out: &Path, summary: &BackupSummary, seconds: f64, as
 }
 
 /// Why an attempt ended.
-enum Stop {
+pub(crate) enum Stop {
     /// Another attempt may succeed.
     Retry(String),
     Failed(Failure),

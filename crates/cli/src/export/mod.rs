@@ -2,6 +2,7 @@
 
 mod etcd;
 mod progress;
+mod redis;
 
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -16,6 +17,7 @@ use raftmap_state::internal::is_timer;
 use serde_json::{Map, Value, json};
 
 use self::progress::progress_bar;
+use self::redis::{ForRedis, Server};
 use super::exit::{self, Failure};
 use super::import::lines::Format;
 use crate::client::connect::{CLUSTER_OPTIONS, ConnectArgs};
@@ -36,13 +38,15 @@ Examples:
     raftmap export user: | gzip > users.jsonl.gz
   A range of keys, for a spreadsheet:
     raftmap export --start price:a --end price:n --out prices.csv
+  All databases of Redis clients, for a move to Redis or Valkey:
+    raftmap export --for-redis --out dump.rdb
   The map etcd, for a move to etcd:
     raftmap export --for-etcd 127.0.0.1:2379 --out snapshot.db
     etcdutl snapshot restore snapshot.db --data-dir /var/lib/etcd";
 
-/// Export the entries of one map, all at one revision, for `raftmap import`
+/// Export the entries of one map for `raftmap import`, or the data for a move to Redis or etcd
 ///
-/// Standard error names the other maps that have keys. `raftmap backup` saves all maps.
+/// All entries are from one revision. Standard error names the other maps that have keys. `raftmap backup` saves all maps.
 ///
 /// JSON lines have `key` or `key_base64`, `value` or `value_base64`, and `expires_at_ms` (Unix time) if the entry expires. Revisions are
 /// not exported; use `raftmap backup` to keep them. Tab-separated lines cannot contain expiry times, line breaks, or tabs in keys; CSV
@@ -58,6 +62,10 @@ Examples:
 /// A file is written as FILE.partial, readable only by its owner, and renamed when it is complete and synced to disk. If the server
 /// fails, the export starts again with another one. On standard output this is not possible: the output is complete only if the exit
 /// code is 0.
+///
+/// --for-redis writes the file that Redis and Valkey load at their start, with all 16 databases, or with the one of --map. It has the oldest
+/// format that holds the data, and the summary names the servers that load it. The keys are first copied to temporary files (in $TMPDIR).
+/// An operator gets all databases at one revision; other users get one database after the other.
 ///
 /// --for-etcd writes the file that `etcdctl snapshot save` would. Keys keep their revisions, versions and leases; earlier values, users and
 /// roles are not exported. The keys are first copied to a temporary file (in $TMPDIR). Stop the writers first: standard error says if
@@ -78,6 +86,15 @@ pub(crate) struct Export {
         conflicts_with_all = CLUSTER_OPTIONS
     )]
     for_etcd: Option<String>,
+
+    /// Export the databases of Redis clients as a dump file (RDB) that Redis and Valkey load [default: for .rdb files]
+    #[arg(long, requires = "out", conflicts_with_all = ["for_etcd", "format"])]
+    for_redis: bool,
+
+    /// The server that is to load the dump file; if it cannot store the expiry times of hash fields, they are left out, and the exit code
+    /// is 7 [default: the oldest Redis that can store everything]
+    #[arg(long, value_name = "SERVER", conflicts_with_all = ["for_etcd", "format"])]
+    target: Option<Server>,
 
     /// Write to this file instead of standard output
     #[arg(long, value_name = "FILE")]
@@ -151,6 +168,15 @@ impl Export {
             return etcd::run(address, out, self.force, self.json);
         }
         self.out = self.out.filter(|path| path.as_os_str() != "-");
+        let extension = self.out.as_deref().and_then(Path::extension);
+        if self.for_redis
+            || (self.format.is_none() && extension.is_some_and(|it| it.eq_ignore_ascii_case("rdb")))
+        {
+            return self.run_for_redis();
+        }
+        if self.target.is_some() {
+            return Err(Failure::Usage("--target requires --for-redis, or a .rdb file".to_owned()));
+        }
         let format = self.format.or(self.out.as_deref().map(OutputFormat::of_path));
         let format = format.unwrap_or(OutputFormat::Jsonl);
         if format == OutputFormat::Tsv && !self.encoding.is_plain() {
@@ -225,6 +251,16 @@ impl Export {
             );
         }
         self.report(&written, (&map, others), began.elapsed().as_secs_f64(), is_file)
+    }
+
+    fn run_for_redis(&self) -> Result<(), Failure> {
+        if self.unmarked || !self.encoding.is_plain() {
+            let message = "--hex, --base64 and --unmarked do not apply to a dump file of Redis: remove them";
+            return Err(Failure::Usage(message.to_owned()));
+        }
+        let range = self.range.range(self.encoding)?.into_keys();
+        let (connect, out) = (&self.connect, self.out.as_deref());
+        ForRedis { connect, server: self.target, out, force: self.force, as_json: self.json }.run(range)
     }
 
     /// The note on the `others` beside the exported `map`, unless the command line has chosen that one.

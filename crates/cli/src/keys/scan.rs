@@ -6,6 +6,7 @@ use std::io::{self, BufWriter, Write};
 use bytes::Bytes;
 use clap::Args;
 use raftmap_client::{Client, Entry, Page, Pages, Scan as ScanRequest, Watch};
+use raftmap_state::KeyRange;
 
 use super::get::Freshness;
 use crate::client::request::{Connection, Request};
@@ -94,7 +95,20 @@ impl RangeArgs {
     }
 }
 
+/// The keys that begin with a prefix.
+pub(crate) fn with_prefix(start: Bytes) -> KeyRange {
+    let end = match start.iter().rposition(|byte| *byte < u8::MAX) {
+        Some(last) => [&start[..last], &[start[last] + 1]].concat().into(),
+        None => Bytes::new(),
+    };
+    KeyRange { start, end }
+}
+
 impl Range {
+    pub(crate) fn into_keys(self) -> KeyRange {
+        self.prefix.map_or(KeyRange { start: self.start, end: self.end }, with_prefix)
+    }
+
     /// A scan of this range, to be started by the caller.
     pub(crate) fn scan<'a>(&self, client: &'a Client) -> ScanRequest<'a> {
         match &self.prefix {

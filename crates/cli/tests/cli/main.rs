@@ -31,6 +31,7 @@ mod names;
 mod out;
 #[path = "../common/process.rs"]
 mod process;
+mod redis_move;
 mod rescue;
 mod screen;
 mod serve;

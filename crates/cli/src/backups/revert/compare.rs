@@ -11,7 +11,8 @@ use raftmap_redis::dump::SavedHash;
 use raftmap_state::{ElementChanges, KeyRange, MapName, Record};
 
 use super::keys::{Content, Keys, Source};
-use super::loaded::{Loaded, only, unusable_copy};
+use super::loaded::{Loaded, only};
+use crate::backups::temporary::unusable_copy;
 use crate::client::cluster_time::ClusterTime;
 use crate::exit::Failure;
 

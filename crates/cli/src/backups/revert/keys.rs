@@ -10,7 +10,7 @@ use raftmap_state::internal::{is_import_key, is_timer};
 use raftmap_state::{Record, ScanCursor};
 use xxhash_rust::xxh3::{xxh3_128, xxh3_128_with_seed};
 
-use super::loaded::unusable_copy;
+use crate::backups::temporary::unusable_copy;
 use crate::exit::Failure;
 
 const PAGE_BYTES: u64 = 1 << 20;

@@ -1,38 +1,20 @@
 //! A backup as a state machine in a temporary folder.
 
-use std::env;
-use std::fmt::Display;
-use std::fs::{self, File};
-use std::io;
-use std::os::unix::fs::PermissionsExt;
-
 use bytes::Bytes;
 use raftmap::backup::BackupSummary;
 use raftmap_redis::dump::SavedHash;
-use raftmap_state::{
-    DiskEngine, DiskOptions, KeyRange, MapName, Reader, Record, Scan, ScanCursor, StateMachine,
-};
-use tempfile::TempDir;
+use raftmap_state::{DiskEngine, KeyRange, MapName, Reader, Record, Scan, ScanCursor, StateMachine};
 
 use crate::backups::backup_file::BackupFile;
 use crate::backups::cluster_label::ClusterLabel;
+use crate::backups::temporary::{TemporaryFolder, temporary_engine, unusable_copy};
 use crate::exit::Failure;
-
-const FOLDER_PREFIX: &str = "raftmap-revert-";
 
 pub(super) struct Loaded {
     pub(super) summary: BackupSummary,
     reader: Reader<DiskEngine>,
     _machine: StateMachine<DiskEngine>,
-    _folder: (TempDir, File),
-}
-
-pub(super) fn unusable_copy(error: impl Display) -> Failure {
-    let folder = env::temp_dir();
-    Failure::Failed(format!(
-        "cannot use a temporary file in {}: {error}; TMPDIR sets the folder",
-        folder.display()
-    ))
+    _folder: TemporaryFolder,
 }
 
 /// The range of one key.
@@ -42,9 +24,7 @@ pub(super) fn only(start: Bytes) -> KeyRange {
 
 impl Loaded {
     pub(super) fn of(file: &BackupFile) -> Result<Self, Failure> {
-        let folder = locked_folder().map_err(unusable_copy)?;
-        let fresh = DiskEngine::fresh(&folder.0.path().join("state"), DiskOptions::default())
-            .map_err(unusable_copy)?;
+        let (folder, fresh) = temporary_engine("revert")?;
         let (summary, install) = file.read(fresh.ingest().map_err(unusable_copy)?)?;
         let machine = install.finish().map_err(unusable_copy)?;
         Ok(Self { summary, reader: machine.reader(), _machine: machine, _folder: folder })
@@ -95,23 +75,4 @@ impl Loaded {
         let view = self.reader.open_versioned_view().map_err(unusable_copy)?.without_values();
         Ok(view.get(key, view.end()).map_err(unusable_copy)?.map_or(0, |found| found.lease))
     }
-}
-
-/// Creates a folder, and deletes those of runs that were killed: these have no lock.
-fn locked_folder() -> io::Result<(TempDir, File)> {
-    for entry in fs::read_dir(env::temp_dir())?.flatten() {
-        let is_ours = entry.file_name().to_string_lossy().starts_with(FOLDER_PREFIX);
-        // A run locks its folder before it creates the state.
-        let is_used = is_ours && entry.path().join("state").exists();
-        if is_used && File::open(entry.path()).is_ok_and(|folder| folder.try_lock().is_ok()) {
-            let _of_another_user = fs::remove_dir_all(entry.path());
-        }
-    }
-    let folder = tempfile::Builder::new()
-        .prefix(FOLDER_PREFIX)
-        .permissions(fs::Permissions::from_mode(0o700))
-        .tempdir()?;
-    let lock = File::open(folder.path())?;
-    lock.lock()?;
-    Ok((folder, lock))
 }

@@ -40,6 +40,7 @@ use crate::import::send::batches::BATCH_BYTES_MAX;
 use crate::io::confirm::confirm;
 use crate::io::encoding::Encoding;
 use crate::io::output::{self, counted};
+use crate::keys::scan::with_prefix;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -162,12 +163,7 @@ impl Revert {
 
     fn ranges(&self) -> Result<Vec<KeyRange>, Failure> {
         if let Some(prefix) = &self.prefix {
-            let start = self.encoding.decode("PREFIX", prefix)?;
-            let end = match start.iter().rposition(|byte| *byte < u8::MAX) {
-                Some(last) => [&start[..last], &[start[last] + 1]].concat().into(),
-                None => Bytes::new(),
-            };
-            return Ok(vec![KeyRange { start, end }]);
+            return Ok(vec![with_prefix(self.encoding.decode("PREFIX", prefix)?)]);
         }
         let keys: BTreeSet<_> =
             self.keys.iter().map(|key| self.encoding.decode("KEY", key)).collect::<Result<_, _>>()?;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftmap_state::{KeyRange, MapName};
 
 use super::compare::{Comparison, Difference, Finding};
-use super::loaded::unusable_copy;
+use crate::backups::temporary::unusable_copy;
 use crate::exit::Failure;
 use crate::import::progress::progress_bar;
 

@@ -9,8 +9,8 @@ use raftmap_proto::v1::{ChangeEtcdRequest, EtcdChange, SwapEtcdRequest};
 use raftmap_state::Record;
 
 use super::compare::{Comparison, Difference};
-use super::loaded::unusable_copy;
 use super::plan::{Counts, Plan, SAMPLES_MAX, Step, Steps};
+use crate::backups::temporary::unusable_copy;
 use crate::client::features::Features;
 use crate::exit::Failure;
 use crate::import::progress::progress_bar;
