@@ -29,6 +29,7 @@ mod snapshot_stream;
 mod snapshots;
 mod time_offsets;
 mod tombstones;
+mod turns;
 mod value_files;
 mod versioned;
 mod watching;
