@@ -31,11 +31,13 @@ pub(crate) const HASH_NOT_AN_INTEGER: Refusal = Refusal::new("ERR hash value is 
 pub(crate) const HASH_NOT_A_FLOAT: Refusal = Refusal::new("ERR hash value is not a float");
 pub(crate) const RESERVED: Refusal =
     Refusal::new("ERR a string must not begin as the collections of this server do");
-/// Nothing is being loaded: the code is `LOADING` because clients retry after it.
+/// For clusters without turns, or without a leader. The code is `LOADING` because clients retry after it.
 pub const KEYS_ARE_BUSY: Refusal = Refusal::new("LOADING others are still writing the same keys");
 pub const KEYS_KEEP_CHANGING: Refusal = Refusal::new(
     "LOADING keys kept expiring or changing during this large write: nothing was changed, so use fewer keys at once",
 );
+/// The turn of another write has outlasted a request. The command runs again, so no client gets this.
+pub const HELD: Refusal = Refusal::new("LOADING a long script or transaction is using the same keys");
 pub const NO_PERMISSION: Refusal = Refusal::new("NOPERM No permissions to access a key");
 
 /// Servers of earlier versions would treat a set as a string, and let clients change it as one.

@@ -6,7 +6,8 @@ use std::sync::{Mutex, OnceLock, PoisonError};
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 use raftmap_state::{
-    Answer, ElementView, ElementsId, Engine, KeyHead, MapId, MapName, StateError, UnreadValue, WriteId,
+    Answer, ElementView, ElementsId, Engine, KeyHead, KeyRange, ListedKey, MapId, MapName, StateError,
+    UnreadValue, WriteId,
 };
 
 use crate::refusal::{NOT_AN_INTEGER, Refusal};
@@ -20,6 +21,11 @@ const OUT_OF_RANGE: Refusal = Refusal::new("ERR DB index is out of range");
 /// The name of the map for a database: the default map for database 0.
 pub fn map_of_database(database: usize) -> String {
     if database == 0 { String::new() } else { format!("redis-{database}") }
+}
+
+/// [`map_of_database`] as a name.
+pub fn map_name(database: usize) -> MapName {
+    MapName::new(&map_of_database(database)).expect("the names of databases are valid")
 }
 
 /// Parses the number of a database.
@@ -37,11 +43,19 @@ pub fn none_selected() -> Refusal {
 /// Names and values.
 pub type Pairs<'a> = Box<dyn Iterator<Item = (Bytes, Bytes)> + 'a>;
 
+pub type ListedKeys<'a> = Box<dyn Iterator<Item = ListedKey> + 'a>;
+
 /// Reads that cannot fail, so that commands need not handle a broken disk. A failed read finds nothing; the caller of
 /// the commands then discards their results.
 pub trait Source: Send + Sync {
     /// The feature level of the cluster.
     fn level(&self) -> u8;
+
+    /// The index of the last entry that it includes.
+    fn revision(&self) -> LogIndex;
+
+    /// The stored keys of a range, in order.
+    fn keys(&self, database: usize, range: &KeyRange) -> ListedKeys<'_>;
 
     /// The revision of a draft's transaction, if it has succeeded and this state includes it.
     fn revision_of(&self, write: WriteId) -> Option<LogIndex>;
@@ -81,9 +95,24 @@ impl<V> ViewSource<V> {
     }
 }
 
+impl<E: Engine, V: Deref<Target = ElementView<E>>> ViewSource<V> {
+    fn map(&self, database: usize) -> Option<MapId> {
+        *self.maps[database].get_or_init(|| self.ok(self.view.map(&map_name(database))))
+    }
+}
+
 impl<E: Engine, V: Deref<Target = ElementView<E>> + Send + Sync> Source for ViewSource<V> {
     fn level(&self) -> u8 {
         self.view.level()
+    }
+
+    fn revision(&self) -> LogIndex {
+        self.view.revision()
+    }
+
+    fn keys(&self, database: usize, range: &KeyRange) -> ListedKeys<'_> {
+        let keys = self.map(database).and_then(|map| self.ok(self.view.keys(map, range)));
+        Box::new(keys.into_iter().flatten().map_while(|key| self.ok(key)))
     }
 
     fn revision_of(&self, write: WriteId) -> Option<LogIndex> {
@@ -92,11 +121,7 @@ impl<E: Engine, V: Deref<Target = ElementView<E>> + Send + Sync> Source for View
     }
 
     fn head(&self, database: usize, key: &Bytes) -> Option<KeyHead> {
-        let map = self.maps[database].get_or_init(|| {
-            let name = MapName::new(&map_of_database(database)).expect("the names of databases are valid");
-            self.ok(self.view.map(&name))
-        });
-        self.ok(self.view.head((*map)?, key))?
+        self.ok(self.view.head(self.map(database)?, key))?
     }
 
     fn read(&self, value: &UnreadValue) -> Bytes {

@@ -35,10 +35,7 @@ pub trait Host {
     fn check_memory(&self) -> Result<(), Refusal>;
 
     /// Runs a command that needs more than the draft, such as `INFO` or `SCAN`.
-    fn run(&self, command: ConnectionCommand, words: &[Bytes], draft: &Draft) -> Result<Reply, Refusal>;
-
-    /// Whether [`Self::run`] has met an error that ends the script, even if the script catches it.
-    fn has_failed(&self) -> bool;
+    fn run(&self, command: ConnectionCommand, words: &[Bytes], draft: &mut Draft) -> Result<Reply, Refusal>;
 }
 
 /// The state of the running script, which its functions use.
@@ -170,7 +167,7 @@ impl Running {
         if self.draft.len() > 0 && self.others.iter().any(|other| other.len() > 0) {
             self.draft.refuse(Refusal::new("ERR a script can only use keys of one database"));
         }
-        if self.host.has_failed() || self.draft.check().is_err() {
+        if self.draft.check().is_err() {
             budget::stop("ERR the script cannot continue");
         }
         let reply = outcome?;
@@ -202,7 +199,7 @@ impl Running {
                 self.select(database?);
                 Ok(OK)
             }
-            Run::Connection(other) => self.host.run(other, words, &self.draft),
+            Run::Connection(other) => self.host.run(other, words, &mut self.draft),
         }
     }
 

@@ -46,11 +46,6 @@ pub use self::engine::{Interpreter, check, round_trip};
 pub use self::host::Host;
 pub use self::threads::spawn;
 
-/// Stops the script that runs on this thread, even if it catches errors.
-pub fn stop_script(reason: &str) {
-    budget::stop(reason);
-}
-
 /// The call that `EVAL` or a similar command makes of the script in its first argument.
 pub fn call_of(
     script: Arc<Script>,

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use redis::{Connection, Pipeline, RedisResult, Value};
-use tokio_util::task::AbortOnDropHandle;
 
 use crate::redis::{ARGUMENTS, Redis};
 use crate::redis_databases::{ask, connect};
@@ -222,32 +221,6 @@ async fn a_slow_script_gets_its_turn_beside_increments_at_any_server() {
             });
         }
         assert_eq!(ask::<u64>(&mut connect(&servers[0], 0), "GET runs"), 4);
-    })
-    .await;
-}
-
-#[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs idle cores: the short timeout also limits each commit"]
-async fn a_command_that_keeps_conflicting_is_refused_after_the_request_timeout() {
-    let world = World::start_with(&[&ARGUMENTS[..], &["--request-timeout-ms", "1000"]].concat()).await;
-    // Clients of other ports use no lanes.
-    let client = world.warm_client_among(&world.ids()).await;
-    let _busy = AbortOnDropHandle::new(tokio::spawn(async move {
-        loop {
-            drop(client.put("n", "0").await);
-        }
-    }));
-    with_addresses(&world, |servers| {
-        let (mut slow, mut runs) = (connect(&servers[1], 0), 0);
-        // The script succeeds if the other client pauses. `with_addresses` limits the time.
-        let error = loop {
-            match run_slow_script(&mut slow) {
-                Ok(_) => runs += 1,
-                Err(error) => break error,
-            }
-        };
-        assert!(error.to_string().contains("others are still writing the same keys"), "{error}");
-        assert_eq!(ask::<u64>(&mut slow, "INCRBY runs 0"), runs);
     })
     .await;
 }

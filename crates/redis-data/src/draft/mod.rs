@@ -3,6 +3,7 @@
 //!
 //! A draft can have a million keys. Of those that it has only read, it keeps the revisions, and the latest values.
 
+mod absences;
 mod changes;
 mod channels;
 mod collections;
@@ -25,6 +26,8 @@ use indexmap::IndexMap;
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::{KeyHead, Operation, PublishEntry};
 
+use self::absences::Absences;
+pub use self::absences::Listing;
 pub use self::changes::Changes;
 pub use self::kept_ranks::{DraftRanks, KeptRanks};
 use self::loaded::Loaded;
@@ -63,6 +66,7 @@ pub struct Draft {
     limits: Limits,
     now_ms: u64,
     slots: IndexMap<Bytes, Slot, RandomState>,
+    absences: Absences,
     /// The operations up to the last rename of stored rows. Later changes become operations in
     /// [`Self::pack`], key by key.
     operations: Vec<Operation>,
@@ -103,6 +107,7 @@ impl Draft {
             limits: Limits::default(),
             now_ms,
             slots,
+            absences: Absences::default(),
             operations,
             messages,
             notifications: Notifications::default(),
@@ -226,9 +231,15 @@ impl Draft {
 
     /// Combines the drafts of a script for several databases. Only one of them can have used keys, because a transaction
     /// is limited to one map.
-    pub fn combine(mut self, others: Vec<Self>) -> Self {
+    pub fn combine(mut self, mut others: Vec<Self>) -> Self {
+        for other in &mut others {
+            self.absences.take_listings(&mut other.absences);
+            self.overdue = self.overdue.take().or(other.overdue.clone());
+        }
         let Some(mut used) = others.into_iter().find(|other| !other.slots.is_empty()) else { return self };
         used.take_over_messages(&mut self);
+        used.absences.take_listings(&mut self.absences);
+        used.overdue = self.overdue;
         used
     }
 
@@ -255,6 +266,11 @@ impl Draft {
         self.slots.get_range(skipped..).into_iter().flat_map(|slots| slots.keys())
     }
 
+    /// Frees the draft, and returns the first keys that commands have used.
+    pub fn into_keys(self, count: usize) -> Vec<Bytes> {
+        self.slots.into_keys().take(count).collect()
+    }
+
     pub fn is_changed(&self, key: &[u8]) -> bool {
         self.slots.get(key).is_some_and(|slot| slot.is_changed)
     }
@@ -263,17 +279,6 @@ impl Draft {
         if let Some(keys) = self.changed_keys.as_mut().filter(|keys| keys.last() != Some(key)) {
             keys.push(key.clone());
         }
-    }
-
-    /// Whether commands have deleted a key.
-    pub fn is_deleted(&self, key: &[u8]) -> bool {
-        self.slots.get(key).is_some_and(|slot| slot.existed() && slot.is_changed && slot.now.is_none())
-    }
-
-    /// The keys that commands have created, with their types.
-    pub fn created(&self) -> impl Iterator<Item = (&Bytes, Type)> {
-        let new = self.slots.iter().filter(|(_, slot)| !slot.existed());
-        new.filter_map(|(key, slot)| Some((key, slot.now.as_ref()?.content.kind())))
     }
 
     /// The original states of all keys that were read.

@@ -60,6 +60,10 @@ impl KeyState {
         })
     }
 
+    pub fn is_absent(self) -> bool {
+        self.revision == LogIndex(0)
+    }
+
     pub fn put(self, out: &mut Vec<u8>) {
         out.put_u64_le(self.revision.0);
         out.put_u64_le(self.expires_at_ms.map_or(0, NonZeroU64::get));

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
-use raftmap_state::{Expected, Operation, PackedTxn, Predecessor};
+use raftmap_state::{Expected, LEVEL_OF_TURNS, Operation, PackedTxn, Predecessor};
 
 use super::Draft;
 use super::changes::{Changes, UNKNOWN_EXPIRY};
@@ -14,8 +14,16 @@ use super::uncommitted::place_of;
 use crate::collection::Structure;
 
 impl Draft {
-    /// Removes the messages to publish, and returns them as a transaction of their own.
+    /// Whether its messages, which all belong in the default map, can be part of a transaction in another map.
+    fn publishes_elsewhere(&self) -> bool {
+        self.database != 0 && self.source.level() >= LEVEL_OF_TURNS
+    }
+
+    /// Removes the messages that its transaction cannot publish, and returns them as a transaction of their own.
     pub fn take_messages(&mut self) -> Option<PackedTxn> {
+        if self.database == 0 || self.publishes_elsewhere() {
+            return None;
+        }
         let mut txn = PackedTxn::default();
         self.messages.drain(..).for_each(|message| txn.then(&Operation::Publish(message)));
         txn.has_operations().then_some(txn)
@@ -52,12 +60,17 @@ impl Draft {
         }
         let messages =
             self.notifications.among(std::mem::take(&mut self.messages), self.database, has_changes);
-        let messages = messages.map(Operation::Publish);
-        timers.into_iter().chain(messages).for_each(|operation| add(operation, LogIndex(0)));
+        timers.into_iter().for_each(|operation| add(operation, LogIndex(0)));
+        if self.publishes_elsewhere() {
+            messages.for_each(|message| txn.publish(&message));
+        } else {
+            messages.for_each(|message| txn.then(&Operation::Publish(message)));
+        }
         if !txn.has_operations() && self.predecessors.is_empty() {
             return (None, DraftRanks(ranks));
         }
         self.add_conditions(&mut txn);
+        self.add_conditions_on_absences(&mut txn);
         // The map cannot tell that a rewritten collection has become smaller.
         if self.tally.effect < Effect::Adds {
             txn.allow_on_full_disk();

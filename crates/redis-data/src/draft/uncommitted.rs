@@ -13,10 +13,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
-use raftmap_state::{ElementsId, KeyHead, Record, UnreadValue, WriteId};
+use raftmap_state::{ElementsId, KeyHead, KeyRange, Record, UnreadValue, WriteId};
 
 use super::changes::{Change, Changes, NewContent};
-use crate::source::{Pairs, Source};
+use crate::source::{ListedKeys, Pairs, Source};
 
 /// A draft whose transaction was sent.
 pub struct Uncommitted {
@@ -124,6 +124,14 @@ fn merge<'a>(
 impl Source for Stacked {
     fn level(&self) -> u8 {
         self.stored.level()
+    }
+
+    fn revision(&self) -> LogIndex {
+        self.stored.revision()
+    }
+
+    fn keys(&self, database: usize, range: &KeyRange) -> ListedKeys<'_> {
+        self.stored.keys(database, range)
     }
 
     fn revision_of(&self, write: WriteId) -> Option<LogIndex> {

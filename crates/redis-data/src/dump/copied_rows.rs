@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
-use raftmap_state::{ElementChanges, ElementsId, KeyHead, LEVEL, UnreadValue, WriteId};
+use raftmap_state::{ElementChanges, ElementsId, KeyHead, KeyRange, LEVEL, UnreadValue, WriteId};
 
-use crate::source::{Pairs, Source};
+use crate::source::{ListedKeys, Pairs, Source};
 
 /// A type looks up rows in a few places at once, and mostly in ascending order.
 const CACHED_PAGES_MAX: usize = 4;
@@ -113,6 +113,14 @@ impl<F: Read + Seek> Store<F> {
 impl<F: Read + Write + Seek + Send> Source for CopiedRows<F> {
     fn level(&self) -> u8 {
         LEVEL
+    }
+
+    fn revision(&self) -> LogIndex {
+        LogIndex(0)
+    }
+
+    fn keys(&self, _: usize, _: &KeyRange) -> ListedKeys<'_> {
+        Box::new(std::iter::empty())
     }
 
     fn revision_of(&self, _: WriteId) -> Option<LogIndex> {

@@ -4,9 +4,12 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use foldhash::HashMap;
+use raftmap::state::Tracked;
 use raftmap_redis_data::command::{Command, ConnectionCommand, Outcome};
 use raftmap_redis_data::draft::KeyState;
 use raftmap_redis_data::refusal::Refusal;
+
+use crate::unit::Witness;
 
 /// The commands of a transaction that use no keys, each with the number of steps before it.
 pub(super) type KeylessCommands = VecDeque<(usize, Keyless)>;
@@ -21,7 +24,7 @@ pub(super) enum Keyless {
 /// The commands since `MULTI`.
 #[derive(Default)]
 pub(super) struct Queued {
-    /// Commands on keys and scripts, with their arguments.
+    /// Commands on keys, scripts and listings, with their arguments.
     pub(super) steps: Vec<(&'static Command, Vec<Bytes>)>,
     /// The database that the transaction selects, if any.
     pub(super) database: Option<usize>,
@@ -51,6 +54,7 @@ impl Queued {
 #[derive(Default)]
 pub(super) struct Watched {
     states: HashMap<Bytes, KeyState>,
+    tracked: Vec<Tracked>,
     bytes: usize,
 }
 
@@ -67,16 +71,21 @@ impl Watched {
         self.states.contains_key(key)
     }
 
-    pub(super) fn add(&mut self, key: Bytes, state: KeyState) {
-        self.bytes += size_of::<(Bytes, KeyState)>() + key.len();
-        self.states.insert(key, state);
+    pub(super) fn add(&mut self, states: Vec<(Bytes, KeyState)>, tracked: Tracked) {
+        let bytes = |(key, _): &(Bytes, _)| size_of::<(Bytes, KeyState)>() + Tracked::KEY_BYTES + key.len();
+        self.bytes += states.iter().map(bytes).sum::<usize>();
+        self.tracked.extend((!states.is_empty()).then_some(tracked));
+        self.states.extend(states);
     }
 
     pub(super) fn clear(&mut self) {
         *self = Self::default();
     }
 
-    pub(super) fn take(&mut self) -> Vec<(Bytes, KeyState)> {
-        std::mem::take(self).states.into_iter().collect()
+    /// `takes_turns`: whether a leader can confirm absent keys.
+    pub(super) fn take(&mut self, takes_turns: bool) -> (Vec<(Bytes, KeyState)>, Witness) {
+        let Self { states, tracked, .. } = std::mem::take(self);
+        let has_absent_keys = takes_turns && states.values().any(|state| state.is_absent());
+        (states.into_iter().collect(), Witness::here(tracked, has_absent_keys))
     }
 }

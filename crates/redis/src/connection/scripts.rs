@@ -83,6 +83,7 @@ impl Connection<'_> {
             }
             if let Some((command, words)) = steps.get(index)
                 && let Run::Connection(of) = command.run
+                && of.is_script()
             {
                 calls.push(self.script_call(of, words));
                 tokio::task::coop::consume_budget().await;

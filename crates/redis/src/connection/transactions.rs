@@ -14,6 +14,7 @@ use raftmap_redis_data::source::database_of;
 use super::Connection;
 use super::pipeline::{Planned, ReplyKind};
 use super::queued::{Keyless, KeylessCommands, Queued};
+use crate::map::listing::is_listing;
 use crate::map::{Map, MapError};
 use crate::run::{self, Origin};
 use crate::unit::{Step, Task, Unit};
@@ -56,13 +57,11 @@ impl<'a> Connection<'a> {
     /// Adds a command to the open transaction.
     pub(super) fn queue(&mut self, command: &'static Command, words: Vec<Bytes>) -> Outcome {
         match command.run {
-            Run::Connection(
-                Of::DbSize | Of::FlushAll | Of::FlushDb | Of::Keys | Of::RandomKey | Of::Scan,
-            ) => {
+            Run::Connection(Of::FlushAll | Of::FlushDb) => {
                 let reason = format!("ERR {} is not supported in a transaction", command.name.to_uppercase());
                 return Err(self.refuse(Refusal(reason.into())));
             }
-            Run::Connection(of) if !of.is_script() => {
+            Run::Connection(of) if !of.is_script() && !is_listing(of) => {
                 if of == Of::Select {
                     self.select_for_transaction(&words[0]).map_err(|refusal| self.refuse(refusal))?;
                 }
@@ -122,16 +121,16 @@ impl<'a> Connection<'a> {
         if self.watched.len() > 0 && self.watched_database != self.map.database {
             return Ok(Err(ONE_DATABASE));
         }
-        let (mut states, mut with_expired_fields) = self.map.key_states(keys.clone()).await?;
-        if !with_expired_fields.is_empty() {
+        let mut watch = self.map.watch(keys.clone()).await?;
+        if !watch.with_expired_fields.is_empty() {
             // Reading them removes those fields.
-            with_expired_fields.insert(0, "exists".into());
-            let unit = Arc::new(Unit::of_request(with_expired_fields).map_err(MapError::Invalid)?);
+            let request = [vec!["exists".into()], watch.with_expired_fields].concat();
+            let unit = Arc::new(Unit::of_request(request).map_err(MapError::Invalid)?);
             run::run_one(&self.shared.runner, self.map, &unit, Origin::Client).await?;
-            (states, _) = self.map.key_states(keys).await?;
+            watch = self.map.watch(keys).await?;
         }
         self.watched_database = self.map.database;
-        states.into_iter().for_each(|(key, state)| self.watched.add(key, state));
+        self.watched.add(watch.states, watch.tracked);
         Ok(Ok(OK))
     }
 
@@ -139,7 +138,7 @@ impl<'a> Connection<'a> {
     async fn exec(&mut self, rights: Arc<Rights>) -> Result<Planned<'a>, Refusal> {
         let map = self.map_for_keys();
         let Queued { steps, mut others, failure, .. } = self.queued.take().unwrap_or_default();
-        let watched = self.watched.take();
+        let (watched, witness) = self.watched.take(map.takes_turns());
         failure.map_or(Ok(()), Err)?;
         if !watched.is_empty() && self.watched_database != map.database {
             return Err(ONE_DATABASE);
@@ -160,12 +159,12 @@ impl<'a> Connection<'a> {
         for (command, words) in steps {
             // The rights may have changed since the commands were queued.
             map.check_rights(&rights, command, &words)?;
-            tasks.push(task((command, words)));
+            tasks.push(Task::listing(command, &words, &rights).unwrap_or_else(|| task((command, words))));
             if tasks.len().is_multiple_of(STEP_COMMANDS) {
                 tokio::task::yield_now().await;
             }
         }
-        let unit = Unit { tasks, watched, needs_receipt: false, claim: OnceLock::new() };
+        let unit = Unit { tasks, watched, witness, needs_receipt: false, claim: OnceLock::new() };
         Ok(Planned::Unit(Some(map), unit, ReplyKind::Transaction(others, rights)))
     }
 

@@ -29,7 +29,7 @@ impl Databases {
         Self { maps: (0..DATABASES).map(map).collect(), cursors: Arc::default() }
     }
 
-    pub(crate) fn cursors(&self) -> &Cursors {
+    pub(crate) fn cursors(&self) -> &Arc<Cursors> {
         &self.cursors
     }
 

@@ -2,7 +2,7 @@
 
 use raftmap::api::{self, Failure, FailureOutcome};
 use raftmap_client::{Code, Error};
-use raftmap_redis_data::refusal::Refusal;
+use raftmap_redis_data::refusal::{HELD, Refusal};
 
 #[derive(Clone, Debug)]
 pub(crate) enum MapError {
@@ -15,6 +15,11 @@ pub(crate) enum MapError {
 }
 
 impl MapError {
+    /// Whether a write has only waited too long for the turn of another one.
+    pub(crate) fn was_held(&self) -> bool {
+        matches!(self, Self::Refused(refusal) if *refusal == HELD)
+    }
+
     /// Commands about other keys must not fail with it.
     pub(super) fn of_bad_value(failure: &Failure) -> Self {
         Self::Invalid(Refusal(format!("ERR {}", failure.reason).into()))
@@ -24,6 +29,7 @@ impl MapError {
         let refusal = |prefix| Refusal(format!("{prefix} {}", failure.reason).into());
         match (failure.outcome, failure.code) {
             (FailureOutcome::Unknown, _) => Self::Unknown(failure.reason),
+            _ if failure.was_held() => Self::Refused(HELD),
             (_, api::Code::TooLarge | api::Code::Invalid) => Self::Invalid(refusal("ERR")),
             (_, api::Code::DiskFull) => Self::Invalid(refusal("OOM")),
             _ => Self::Refused(refusal("LOADING")),
@@ -42,6 +48,7 @@ impl From<Error> for MapError {
         match cause.code {
             Some(Code::TOO_LARGE | Code::INVALID) => Self::Invalid(refusal("ERR")),
             Some(Code::DISK_FULL) => Self::Invalid(refusal("OOM")),
+            Some(Code::OVERLOADED) if cause.field == Failure::HELD => Self::Refused(HELD),
             Some(Code::DENIED) => Self::Refused(refusal("NOPERM")),
             // Clients retry after this error code.
             _ => Self::Refused(refusal("LOADING")),

@@ -5,6 +5,7 @@ pub(crate) mod databases;
 mod error;
 mod fresh_views;
 mod gets;
+pub(crate) mod listing;
 pub(crate) mod receipts;
 pub(crate) mod scan;
 mod write;
@@ -17,7 +18,7 @@ use bytes::Bytes;
 use raftmap::ReadAndWrite;
 use raftmap::api::{Call, Consistency, ReadOptions};
 use raftmap::node::{KeyChanges, Node, StateView};
-use raftmap::state::MapName;
+use raftmap::state::{MapName, Tracked};
 use raftmap::users::{MapRights, Rights};
 use raftmap_client::{Client, Code};
 use raftmap_raft::LogIndex;
@@ -26,7 +27,7 @@ use raftmap_redis_data::command::Command;
 use raftmap_redis_data::draft::{Draft, KeyState};
 use raftmap_redis_data::limits::Limits;
 use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal};
-use raftmap_redis_data::source::{Source, ViewSource, map_of_database};
+use raftmap_redis_data::source::{Source, ViewSource, map_name};
 use raftmap_redis_data::timers::{self, is_timer};
 
 pub(crate) use self::error::MapError;
@@ -52,9 +53,18 @@ pub(crate) struct Map {
 }
 
 struct OutOfDate {
+    revision: LogIndex,
     /// A key whose expiry time has passed.
     overdue: Option<Bytes>,
     with_expired_fields: Vec<Bytes>,
+}
+
+/// Keys at the start of a `WATCH`.
+pub(crate) struct Watch {
+    pub(crate) states: Vec<(Bytes, KeyState)>,
+    pub(crate) tracked: Tracked,
+    /// The removal of these hashes' expired fields will count as a change.
+    pub(crate) with_expired_fields: Vec<Bytes>,
 }
 
 /// The state of this server at one revision.
@@ -79,7 +89,7 @@ impl Map {
         fresh_views: Arc<FreshViews>,
         timeout: Duration,
     ) -> Self {
-        let name = MapName::new(&map_of_database(database)).expect("the names of databases are valid");
+        let name = map_name(database);
         Self {
             client: node.client().map(name.as_str()),
             database,
@@ -196,23 +206,24 @@ impl Map {
                 Ok((key, state))
             };
             let states = keys.into_iter().map(&mut read).collect::<Result<_, Refusal>>()?;
-            Ok((states, OutOfDate { overdue: draft.overdue(), with_expired_fields }))
+            Ok((
+                states,
+                OutOfDate { revision: draft.revision(), overdue: draft.overdue(), with_expired_fields },
+            ))
         })
         .await
     }
 
-    /// The states of keys, for a client that starts to watch them. Also returns the hashes among them with expired
-    /// fields, whose removal will count as a change.
-    pub(crate) async fn key_states(
-        &self,
-        keys: Vec<Bytes>,
-    ) -> Result<(Vec<(Bytes, KeyState)>, Vec<Bytes>), MapError> {
+    /// Starts to watch keys for a client.
+    pub(crate) async fn watch(&self, keys: Vec<Bytes>) -> Result<Watch, MapError> {
+        let tracked = self.node.track(&self.name, &keys);
         let (mut states, mut out_of_date) = self.read_states(keys.clone()).await?;
         if let Some(overdue) = out_of_date.overdue {
             self.advance_time(overdue).await?;
             (states, out_of_date) = self.read_states(keys).await?;
         }
-        Ok((states, out_of_date.with_expired_fields))
+        let OutOfDate { revision, with_expired_fields, .. } = out_of_date;
+        Ok(Watch { states, tracked: tracked.since(revision), with_expired_fields })
     }
 
     /// Whether keys still have these states.

@@ -4,6 +4,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use indexmap::IndexMap;
+use raftmap::state::KeyRange;
 use raftmap::users::MapRights;
 use raftmap_client::{Client, Entry, Scan};
 use raftmap_redis_data::collection::Type;
@@ -27,11 +28,11 @@ const CURSORS_BYTES_MAX: usize = 32 << 20;
 /// After a search finds a cursor, this many following cursors are cached, too.
 const FOLLOWING_MAX: usize = CURSORS_MAX / 2;
 /// The maximum number of keys to read for one request of a scan.
-const COUNT_MAX: u32 = 10_000;
+pub(super) const COUNT_MAX: u32 = 10_000;
 
 /// The cursor of a page that begins with `key`: a hash of the key, the same at all servers. Some clients can only store
 /// integers up to 2^53. The highest bit is set, because the cursor 0 starts and ends a scan.
-fn cursor_of(key: &[u8]) -> u64 {
+pub(super) fn cursor_of(key: &[u8]) -> u64 {
     const BITS: u32 = 52;
     xxh3_64(key) >> (u64::BITS - BITS) | 1 << (BITS - 1)
 }
@@ -55,11 +56,19 @@ impl Cursors {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn find(&self, cursor: u64) -> Option<Bytes> {
+    pub(super) fn find(&self, cursor: u64) -> Option<Bytes> {
         self.positions().first_keys.get(&cursor).cloned()
     }
 
-    fn add(&self, cursors: impl IntoIterator<Item = (u64, Bytes)>) {
+    pub(super) fn random_position(&self, database: usize) -> Bytes {
+        self.positions().random_positions[database].clone()
+    }
+
+    pub(super) fn set_random_position(&self, database: usize, position: Bytes) {
+        self.positions().random_positions[database] = position;
+    }
+
+    pub(super) fn add(&self, cursors: impl IntoIterator<Item = (u64, Bytes)>) {
         let mut positions = self.positions();
         for (cursor, key) in cursors {
             positions.bytes += key.len();
@@ -95,8 +104,16 @@ impl KeyFilter {
     }
 
     /// Whether it selects a key with this name and type.
-    pub(crate) fn selects(&self, key: &[u8], kind: Type) -> bool {
+    pub(super) fn selects(&self, key: &[u8], kind: Type) -> bool {
         self.selects_name(key) && self.kind.as_ref().is_none_or(|name| name == kind.name())
+    }
+
+    /// All keys that can match.
+    pub(super) fn range(&self) -> KeyRange {
+        let start = prefix(self.pattern.as_deref().unwrap_or_default());
+        let last = start.iter().rposition(|byte| *byte < u8::MAX);
+        let end = last.map(|last| [&start[..last], &[start[last] + 1]].concat());
+        KeyRange { start: Bytes::copy_from_slice(start), end: end.unwrap_or_default().into() }
     }
 
     /// A scan of all keys that can match, without their values.
@@ -174,7 +191,7 @@ async fn search(
 }
 
 /// The key that follows directly in the order of keys.
-fn next_key(key: &[u8]) -> Bytes {
+pub(super) fn next_key(key: &[u8]) -> Bytes {
     Bytes::from([key, &[0]].concat())
 }
 
@@ -213,7 +230,7 @@ pub(crate) async fn random_key(
     cursors: &Cursors,
     rights: &MapRights,
 ) -> Result<Option<Bytes>, MapError> {
-    let from = cursors.positions().random_positions[map.database].clone();
+    let from = cursors.random_position(map.database);
     for scan in [map.client.scan().start(from), map.client.scan()] {
         let mut pages = scan.keys_only().await?;
         while let Some(page) = pages.next_page().await? {
@@ -221,7 +238,7 @@ pub(crate) async fn random_key(
             let readable =
                 page.entries.into_iter().filter(|entry| KeyFilter::default().is_match(entry, rights));
             if let Some(entry) = fastrand::choice(readable.collect::<Vec<_>>()) {
-                cursors.positions().random_positions[map.database] = last.unwrap_or_default();
+                cursors.set_random_position(map.database, last.unwrap_or_default());
                 return Ok(Some(entry.key));
             }
         }

@@ -9,10 +9,10 @@ use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use raftmap::ReadAndWrite;
 use raftmap::api::{self, Failure, FailureOutcome};
-use raftmap::node::CommitName;
+use raftmap::node::{CommitName, HeldTurn};
 use raftmap::state::{
-    Expected, LEVEL_FIRST, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_PREDECESSORS, Operation,
-    PackedTxn, Txn, WriteRequest,
+    Expected, LEVEL_FIRST, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_PREDECESSORS, LEVEL_OF_TURNS,
+    Operation, PackedTxn, Scope, Txn, WriteRequest,
 };
 use raftmap_client::{self as client, Code};
 use raftmap_raft::LogIndex;
@@ -111,6 +111,30 @@ impl Map {
             });
         }
         let revision = self.node.commit(&self.name, txn, self.timeout).await.map_err(MapError::of_write)?;
+        Ok(revision.inspect(|revision| self.record_write(revision.0)))
+    }
+
+    /// Whether all servers know turns, and the conditions on absent keys.
+    pub(crate) fn takes_turns(&self) -> bool {
+        self.node.feature_level() >= LEVEL_OF_TURNS
+    }
+
+    /// Waits for a turn. Any later snapshot has all writes before it.
+    pub(crate) async fn take_turn(&self, scope: Scope) -> Result<HeldTurn, MapError> {
+        let (turn, revision) = self.node.take_turn(scope, self.timeout).await.map_err(MapError::of_write)?;
+        self.record_write(revision.0);
+        Ok(turn)
+    }
+
+    /// Like [`Self::commit`]. The turn ends with the transaction that `is_last`.
+    pub(crate) async fn commit_in(
+        &self,
+        turn: &HeldTurn,
+        txn: PackedTxn,
+        is_last: bool,
+    ) -> Result<Option<LogIndex>, MapError> {
+        let revision =
+            turn.commit(&self.name, txn, is_last, self.timeout).await.map_err(MapError::of_write)?;
         Ok(revision.inspect(|revision| self.record_write(revision.0)))
     }
 
@@ -225,7 +249,7 @@ impl Map {
         Ok(deleted.deleted)
     }
 
-    /// Like [`Self::delete`], for any number of keys.
+    /// Like [`Self::delete`], for any number of keys. Only clusters without turns need it.
     pub(crate) async fn delete_in_stages(&self, keys: &[Bytes]) -> Result<u64, MapError> {
         let answer = self
             .node

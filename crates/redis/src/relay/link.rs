@@ -80,11 +80,19 @@ impl Link {
         })
     }
 
-    /// Lets the leader do what [`crate::run::run`] does. `None`: nothing was sent.
+    /// Lets the leader do what [`crate::run::run`] does. `None`: the units have had no effect, and are to run here.
     pub(crate) async fn run(&self, database: usize, units: &[Arc<Unit>]) -> Option<Vec<UnitResult>> {
+        // A unit that may have to run again goes alone, so that no later one takes effect before it.
+        let alone = units.iter().position(|unit| unit.witness.may_return());
+        let units = &units[..alone.map_or(units.len(), |nth| nth.max(1))];
         let (_, answer) = self.request(&ToLeader::Run(database, units.to_vec()))?;
         let is_prefix = |results: &Vec<_>| (1..=units.len()).contains(&results.len());
-        Some(answer.await.ok().filter(is_prefix).unwrap_or_else(|| vec![lost()]))
+        let results = answer.await.ok().filter(is_prefix).unwrap_or_else(|| vec![lost()]);
+        if alone == Some(0) && matches!(results[0], Ok(None)) {
+            units[0].witness.returned();
+            return None;
+        }
+        Some(results)
     }
 
     /// Lets the leader do what [`crate::run::wait_here`] does. `None`: nothing was sent.

@@ -8,7 +8,8 @@ use std::sync::{Arc, OnceLock};
 use bytes::{Buf, BufMut, Bytes};
 use raftmap::state::{KeyRange, MapName};
 use raftmap::users::{Prefixes, Rights};
-use raftmap_redis_data::codec::{put_all, put_bytes, put_len, take_all, take_bytes, take_each};
+use raftmap_raft::LogIndex;
+use raftmap_redis_data::codec::{put_all, put_bytes, put_len, take_all, take_bytes, take_each, take_u64};
 use raftmap_redis_data::command::{self, Run};
 use raftmap_redis_data::draft::KeyState;
 use raftmap_redis_data::refusal::Refusal;
@@ -16,11 +17,16 @@ use raftmap_redis_data::source::{DATABASES, map_of_database};
 use raftmap_redis_lua::{Script, ScriptCall};
 
 use super::results::take_text;
-use crate::unit::{Step, Task, Unit};
+use crate::unit::{Step, Task, Unit, Witness};
 
 const COMMAND: u8 = 0;
 const SCRIPT: u8 = 1;
 const REFUSED: u8 = 2;
+const LISTING: u8 = 3;
+
+const NEEDS_RECEIPT: u8 = 1;
+/// The revision of a [`Witness::Follower`] follows. Like [`LISTING`], this needs the feature level of turns.
+const HAS_WITNESS: u8 = 2;
 
 const SLOTS: u8 = 64;
 /// This bit of a slot's number says that its new content follows.
@@ -93,7 +99,9 @@ pub(super) struct Sender {
 impl Sender {
     /// The unit must be that of a client.
     pub(super) fn put(&mut self, out: &mut Vec<u8>, unit: &Unit) {
-        out.put_u8(unit.needs_receipt.into());
+        let seen = unit.witness.for_leader();
+        out.put_u8(if unit.needs_receipt { NEEDS_RECEIPT } else { 0 } | seen.map_or(0, |_| HAS_WITNESS));
+        seen.inspect(|revision| out.put_u64_le(revision.0));
         put_len(out, unit.watched.len());
         for (key, state) in &unit.watched {
             put_bytes(out, key);
@@ -115,6 +123,11 @@ impl Sender {
                     put_all(out, &call.keys);
                     put_all(out, &call.arguments);
                 }
+                Task::Listing(listing) => {
+                    out.put_u8(LISTING);
+                    self.rights.put(out, &listing.rights, put_rights);
+                    put_all(out, &[&[listing.name.into()], &listing.words[..]].concat());
+                }
                 Task::Refused(refusal) => {
                     out.put_u8(REFUSED);
                     put_bytes(out, refusal.0.as_bytes());
@@ -133,12 +146,17 @@ pub(crate) struct Receiver {
 
 impl Receiver {
     pub(super) fn take(&mut self, rest: &mut Bytes) -> Option<Unit> {
-        let needs_receipt = rest.try_get_u8().ok()? == 1;
+        let flags = rest.try_get_u8().ok()?;
+        let witness = match flags & HAS_WITNESS {
+            0 => Witness::None,
+            _ => Witness::Follower(LogIndex(take_u64(rest)?)),
+        };
         let watched = take_each(rest, |rest| take_bytes(rest).zip(KeyState::take(rest)))?;
         Some(Unit {
             tasks: take_each(rest, |rest| self.take_task(rest))?,
             watched,
-            needs_receipt,
+            witness,
+            needs_receipt: flags & NEEDS_RECEIPT != 0,
             claim: OnceLock::new(),
         })
     }
@@ -158,6 +176,11 @@ impl Receiver {
                 let rights = self.rights.take(rest, take_rights)?;
                 let call = ScriptCall { script, keys: take_all(rest)?, arguments: take_all(rest)?, writes };
                 Some(Task::Script(Arc::new(call), rights))
+            }
+            LISTING => {
+                let rights = self.rights.take(rest, take_rights)?;
+                let request = take_all(rest).filter(|request| !request.is_empty())?;
+                Task::listing(command::find(&request).ok()?, &request[1..], &rights)
             }
             REFUSED => Some(Task::Refused(Refusal(take_text(rest)?.into()))),
             _ => None,

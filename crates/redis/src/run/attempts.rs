@@ -1,8 +1,8 @@
 //! Runs some *units* (commands, scripts or `MULTI` blocks) until their transaction is committed. [`Run::write`] is the
 //! whole path; the other methods are its steps and its special cases.
 //!
-//! The units run on a draft, whose transaction fails if another server has changed what they read. Then they run again,
-//! until the request timeout is over. Units that only read take the same path, and have nothing to commit.
+//! The units run on a draft, whose transaction fails if what they read has changed or expired. Then they run again in a
+//! [turn](super::contention). Units that only read take the same path, and have nothing to commit.
 //!
 //! A *direct* unit, such as `SET`, is an operation of the map and needs no draft. *Waiters* are blocked commands, such
 //! as `BLPOP`. A large unit *reserves* its keys, so that later writes to them wait.
@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raftmap::node::HeldTurn;
 use raftmap::state::{Operation, PackedTxn, Txn};
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::collection::Type;
@@ -23,6 +24,7 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
+use super::contention::{Contention, Used};
 use super::execute::{Achieved, Cause, Executed, Execution, Replies, Stopped};
 use super::lanes::Worker;
 use super::progress::Progress;
@@ -36,7 +38,7 @@ use crate::unit::{Key, Unit};
 /// The pause between two checks of the feature level of a new cluster.
 const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 
-/// A large unit gets this many attempts, however long they take. The first ones reserve its keys.
+/// Without turns, a large unit gets this many attempts, however long they take. The first ones reserve its keys.
 const LARGE_ATTEMPTS_MIN: usize = 5;
 
 /// A collection's header lists the ranges of rows that wait for removal. Above this size, it counts as a backlog.
@@ -50,7 +52,7 @@ pub(super) struct InLane {
     pub(super) may_forward: bool,
 }
 
-/// How many of the units to run again after their transaction has failed for the `conflicts`th time.
+/// Without turns: how many of the units to run again after their transaction has failed for the `conflicts`th time.
 fn kept_after_conflict(units: &[Arc<Unit>], conflicts: usize) -> usize {
     // Direct units never conflict when they are sent as they are. On a draft, the keys that they read become
     // conditions, which can fail the whole transaction. So separate them from the other units.
@@ -78,7 +80,11 @@ pub(super) struct Run<'a> {
     may_be_direct: bool,
     /// False once a transaction was refused that had served waiters, too.
     may_serve: bool,
+    /// For a unit outside the lanes: whether it moves to the leader after a conflict.
+    may_forward: bool,
     conflicts: usize,
+    contention: Contention,
+    turn: Option<HeldTurn>,
     has_advanced_time: bool,
     /// Why the transaction was refused when it converted hashes to rows. Further attempts keep them as single values.
     refused_rows: Option<Refusal>,
@@ -92,7 +98,7 @@ pub(super) type Drafted = Result<Result<Executed, Stopped>, MapError>;
 enum Shortcut<'a> {
     /// All units are operations of the map, which are sent as they are.
     Direct,
-    /// A deletion of these keys has conflicted on a draft. If they keep expiring, it would do so each time.
+    /// A deletion of these keys has conflicted on a draft, in a cluster without turns.
     Delete(&'a [Bytes]),
 }
 
@@ -121,15 +127,23 @@ impl<'a> Run<'a> {
             snapshot: None,
             may_be_direct: true,
             may_serve: true,
+            may_forward: false,
             conflicts: 0,
+            contention: Contention::default(),
+            turn: None,
             has_advanced_time: false,
             refused_rows: None,
         }
     }
 
     /// For one unit that is not small.
-    pub(super) fn with_size(self, size: Size, reservation: Option<&'a Reservation>) -> Self {
-        Self { size, reservation, may_be_direct: false, ..self }
+    pub(super) fn with_size(
+        self,
+        size: Size,
+        reservation: Option<&'a Reservation>,
+        may_forward: bool,
+    ) -> Self {
+        Self { size, reservation, may_forward, may_be_direct: false, ..self }
     }
 
     pub(super) fn with_snapshot(self, snapshot: Option<Snapshot>) -> Self {
@@ -156,6 +170,7 @@ impl<'a> Run<'a> {
         loop {
             match self.write(first.take(), deadline).await {
                 Ok(progress) => return progress,
+                Err(error) if error.was_held() => {}
                 // The error may be that of a later unit, or all together may be too large.
                 Err(MapError::Invalid(_)) if self.units.len() > 1 => self.keep(self.units.len() / 2),
                 Err(error) => return Progress::Done(vec![Err(error); self.units.len()]),
@@ -178,7 +193,11 @@ impl<'a> Run<'a> {
                 let Some(progress) = self.write_without_draft(shortcut).await? else { continue };
                 return Ok(progress);
             } else {
-                // 1. Open a draft on a snapshot of this server's state.
+                // 1. Open a draft on a snapshot of this server's state. After a conflict, take a turn first.
+                if let (Some(scope), None) = (self.contention.turn(), &self.turn) {
+                    // Boxed, so that the future of other writes is small.
+                    self.turn = Some(Box::pin(self.map.take_turn(scope.clone())).await?);
+                }
                 let is_fresh = self.needs_fresh_snapshot();
                 let Some(snapshot) = self.open_snapshot(is_fresh).await? else { continue };
                 let draft = self.open_draft(&snapshot);
@@ -194,7 +213,7 @@ impl<'a> Run<'a> {
                 }
             };
             let needs_check = executed.needs_check(self.units);
-            let Executed { achieved, serving, keys, txn, messages, .. } = executed;
+            let Executed { achieved, serving, keys, used, txn, messages, .. } = executed;
             let serving = serving.filter(|serving| !serving.is_empty());
             let (map, has_changes) = (self.runner.databases.get(executed.database), txn.is_some());
             if let Achieved::Replies(replies) = &achieved {
@@ -202,10 +221,14 @@ impl<'a> Run<'a> {
             }
 
             // 3. Discard the draft if it would conflict, has seen an expired key, or is too large.
-            if self.yields(&keys, serving.is_some()) {
+            if has_changes && self.lane.is_none() && self.size == Size::Small && !self.writes() {
+                return Ok(Progress::NeedsLane);
+            }
+            if self.yields(&keys, serving.is_some()) && self.turn.is_none() {
                 return Ok(Progress::Yielded);
             }
-            if let Some(overdue) = executed.overdue.filter(|_| !self.has_advanced_time) {
+            if let Some(overdue) = executed.overdue.filter(|_| !self.has_advanced_time && self.turn.is_none())
+            {
                 self.has_advanced_time = true;
                 map.advance_time(overdue).await?;
                 continue;
@@ -220,17 +243,23 @@ impl<'a> Run<'a> {
 
             // 4. Commit. Without changes, only confirm that what was read is current.
             // `Ok(None)` is a conflict. `LogIndex(0)` is a success that wrote nothing, and so has no revision.
-            let committed = match txn {
-                Some(txn) => self.runner.timed(map.commit(txn)).await,
-                None if needs_check && !map.are_unchanged(executed.to_verify).await? => Ok(None),
-                None => Ok(Some(LogIndex(0))),
+            let is_last = matches!(achieved, Achieved::Replies(_));
+            let committed = match (txn, &self.turn, executed.to_verify) {
+                (Some(txn), None, _) => self.runner.timed(map.commit(txn)).await,
+                (Some(txn), Some(turn), _) => Box::pin(map.commit_in(turn, txn, is_last)).await,
+                (None, ..) if !needs_check => Ok(Some(LogIndex(0))),
+                (None, _, Some(states)) => Ok(map.are_unchanged(states).await?.then_some(LogIndex(0))),
+                (None, _, None) => Ok(None),
             };
+            // Only upkeep that has succeeded keeps the turn, for the units that follow it.
+            self.turn.take_if(|_| is_last || !matches!(committed, Ok(Some(_))));
 
             // 5. After a conflict, run the commands again.
             let revision = match committed {
                 Ok(Some(revision)) => revision,
                 Ok(None) => {
-                    let Some(progress) = self.after_conflict(has_changes.then_some(keys), deadline) else {
+                    let Some(progress) = self.after_conflict(has_changes.then_some((keys, used)), deadline)
+                    else {
                         continue;
                     };
                     return Ok(progress);
@@ -286,6 +315,8 @@ impl<'a> Run<'a> {
 
     fn shortcut(&self) -> Option<Shortcut<'a>> {
         match self.units {
+            // Its own turn would hold them back.
+            _ if self.contention.turn().is_some() => None,
             all if self.writes()
                 && self.may_be_direct
                 && all.iter().all(|unit| self.is_direct(unit))
@@ -293,7 +324,7 @@ impl<'a> Run<'a> {
             {
                 Some(Shortcut::Direct)
             }
-            [unit] if self.conflicts > 0 && self.map.takes_large_writes() => {
+            [unit] if self.conflicts > 0 && self.map.takes_large_writes() && !self.map.takes_turns() => {
                 unit.deleted_keys().map(Shortcut::Delete)
             }
             _ => None,
@@ -346,14 +377,18 @@ impl<'a> Run<'a> {
 
     /// The first read of a small write may be stale, because the conditions of its transaction reveal that.
     fn needs_fresh_snapshot(&self) -> bool {
-        !self.writes() || self.conflicts > 0 || self.size > Size::Small
+        (!self.writes() && self.lane.is_none())
+            || self.conflicts > 0
+            || self.size > Size::Small
+            || self.units.iter().any(|unit| unit.witness.has_returned())
     }
 
     /// Returns `None` after a pause if the cluster is so new that it would refuse sets.
     async fn open_snapshot(&mut self, is_fresh: bool) -> Result<Option<Snapshot>, MapError> {
         let snapshot = match self.snapshot.take() {
             Some(snapshot) => snapshot,
-            None => self.map.snapshot(is_fresh).await?,
+            // The start of a turn has confirmed the leader.
+            None => self.map.snapshot(is_fresh && self.turn.is_none()).await?,
         };
         if snapshot.is_at_first_level() && self.writes() && self.runner.server.cluster.is_starting() {
             sleep(LEVEL_PAUSE).await;
@@ -362,8 +397,8 @@ impl<'a> Run<'a> {
         Ok(Some(snapshot))
     }
 
-    /// Commits the messages that a draft has published. They go through database 0, so a draft of another database
-    /// needs this second commit.
+    /// Commits the messages that a draft has published. They go through database 0, so until all servers are upgraded,
+    /// a draft of another database needs this second commit.
     async fn publish(&self, messages: PackedTxn, has_changes: bool) -> Result<(), MapError> {
         match self.runner.databases.default_map().commit(messages).await {
             // The changes are committed, so the client must not be told that nothing was applied.
@@ -446,16 +481,30 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// `keys` are those of the transaction. Without one, only the snapshot was stale.
-    fn after_conflict(&mut self, keys: Option<Vec<Key>>, deadline: Instant) -> Ending {
+    /// `lost` is what the transaction has used. Without one, only the snapshot was stale.
+    fn after_conflict(&mut self, lost: Option<(Vec<Key>, Used)>, deadline: Instant) -> Ending {
         self.conflicts += 1;
-        if let Some((lane, keys)) = self.lane.zip(keys) {
-            match self.runner.relay.link() {
-                Some(_) if lane.may_forward => return Some(Progress::BusyElsewhere),
-                None if self.conflicts > 1 => self.runner.relay.announce_busy(keys.into_iter()),
+        let takes_turns = self.map.takes_turns();
+        if let Some((keys, used)) = lost {
+            match (self.runner.relay.link(), self.lane) {
+                (Some(_), lane) if lane.map_or(self.may_forward, |lane| lane.may_forward) => {
+                    return Some(Progress::BusyElsewhere);
+                }
+                // In its lane, the writes of followers share its commits instead of waiting for its turns.
+                (None, Some(_)) if takes_turns || self.conflicts > 1 => {
+                    self.runner.relay.announce_busy(keys.into_iter());
+                }
                 _ => {}
             }
+            if takes_turns {
+                self.contention.add_conflict(&used);
+            }
         }
+        if takes_turns { None } else { self.after_conflict_without_turns(deadline) }
+    }
+
+    /// Until all servers are upgraded, units can only try again, and may lose each time.
+    fn after_conflict_without_turns(&mut self, deadline: Instant) -> Ending {
         let kept = kept_after_conflict(self.units, self.conflicts);
         // The unit that needed a draft may be among the others.
         self.may_be_direct |= kept < self.units.len();
@@ -497,18 +546,20 @@ impl<'a> Run<'a> {
         let waiters = &self.runner.of(self.map.database).waiters;
         let serves = self.lane.is_some() && self.may_serve && !waiters.lock().is_empty();
         let serving = serves.then(|| Serving::new(waiters.clone()));
-        let execution = Execution { serving, earlier: self.earlier(), is_fresh, predecessors };
+        let (has_conflicted, cursors) = (self.conflicts > 0, Arc::clone(self.runner.databases.cursors()));
+        let execution =
+            Execution { serving, earlier: self.earlier(), is_fresh, has_conflicted, cursors, predecessors };
         let executed = self.run_on_thread(execution, draft).await?;
         snapshot.check().map(|()| executed)
     }
 
     async fn run_on_thread(&self, execution: Execution, draft: Draft) -> Drafted {
         let units = self.units.to_vec();
-        if self.size == Size::Small && !units.iter().any(|unit| unit.has_scripts()) {
+        if self.size == Size::Small && !units.iter().any(|unit| unit.has_scripts() || unit.has_listings()) {
             let rows = units.iter().map(|unit| unit.rows()).sum();
             return self.map.read_rows(rows, move || execution.run(&units, draft, None)).await;
         }
-        // Scripts and large units may take long, so they do not use the threads of reads.
+        // Scripts, listings and large units may take long, so they do not use the threads of reads.
         let _permit = self.runner.script_threads.acquire().await.expect("it is never closed");
         let (sender, executed) = oneshot::channel();
         let (server, databases) = (Arc::clone(&self.runner.server), self.runner.databases.clone());

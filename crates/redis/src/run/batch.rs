@@ -48,11 +48,18 @@ pub(super) fn fitting() -> impl FnMut(&Job) -> bool {
     }
 }
 
+/// A job whose overlapping draft was discarded runs without overlap from then on, where it gets a turn if it needs one.
+pub(super) fn may_overlap(batch: &Jobs) -> bool {
+    !batch.iter().any(|queued| queued.job.has_failed_overlap)
+}
+
 /// Ends the jobs that have timed out or belong at the leader. If any remain, returns their units and what their run may
 /// do.
 pub(super) fn prepare(batch: &mut Jobs, runner: &Runner, worker: Worker) -> Option<(Vec<Arc<Unit>>, InLane)> {
     let now = Instant::now();
-    for Queued { job, .. } in batch.extract_if(.., |queued| queued.job.is_overdue_or_abandoned(now)) {
+    // With turns, each batch ends, so a job waits for as long as the cluster has a leader.
+    let is_sure_to_run = || runner.databases.default_map().takes_turns() && runner.server.cluster.is_ready();
+    for Queued { job, .. } in batch.extract_if(.., |it| it.job.is_overdue_or_abandoned(now, is_sure_to_run)) {
         let refusals = vec![Err(MapError::Refused(KEYS_ARE_BUSY)); job.units.len()];
         job.end(Progress::Done(refusals));
     }
@@ -96,6 +103,7 @@ pub(super) fn conclude(mut batch: Jobs, progress: Progress, runner: &Runner, dat
         of_first @ (Progress::Waits(_) | Progress::LacksMemory(_) | Progress::Outgrown(..)) => {
             batch.remove(0).job.end(of_first)
         }
+        Progress::NeedsLane => unreachable!("a batch is in a lane"),
         // Another batch uses the same keys. All jobs run again after it.
         Progress::Yielded => batch.iter_mut().for_each(|queued| queued.job.has_yielded = true),
         // Another server writes the same keys. Once they are marked as busy, clients forward their units to the leader.

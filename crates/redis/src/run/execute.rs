@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftmap::state::PackedTxn;
+use raftmap::state::{PackedTxn, Scope};
 use raftmap_redis_data::command;
 use raftmap_redis_data::draft::{Changes, Draft, DraftRanks, Invalid, KeyState, Uncommitted};
 use raftmap_redis_data::limits::Size;
@@ -13,10 +13,12 @@ use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::timers::Action;
 
+use super::contention::Used;
 use super::reservations::{Earlier, Reserved};
 use super::script_host::HostedInterpreter;
 use super::serving::Serving;
-use crate::map::MapError;
+use crate::map::scan::Cursors;
+use crate::map::{MapError, listing};
 use crate::memory::Claim;
 use crate::unit::{Key, Task, Unit, lane_key, write_receipt};
 
@@ -26,8 +28,8 @@ const KEYS_MAX: usize = 2000;
 const BYTES_MAX: usize = 1 << 20;
 const TIME_MAX: Duration = Duration::from_millis(50);
 
-/// At most so many keys of a draft are reported to lanes and reservations. That includes all of a small one.
-pub(super) const REPORTED_KEYS_MAX: usize = 1 << 14;
+/// At most so many keys of a draft are reported to lanes, reservations and turns. That includes all of a small one.
+pub(super) const REPORTED_KEYS_MAX: usize = Scope::KEYS_MAX;
 
 /// The replies to the tasks of a unit; `None` if a watched key has changed.
 pub(super) type Replies = Option<Vec<Reply>>;
@@ -47,12 +49,14 @@ pub(super) struct Executed {
     /// A script may have selected another one.
     pub(super) database: usize,
     pub(super) keys: Vec<Key>,
+    pub(super) used: Used,
     pub(super) overdue: Option<Bytes>,
     pub(super) txn: Option<PackedTxn>,
-    /// All messages are published in the default map, so for another database they need a second transaction.
+    /// In a cluster without turns, the messages of another database than 0 need a second transaction.
     pub(super) messages: Option<PackedTxn>,
-    /// What was read from a stale snapshot, if no transaction checks it.
-    pub(super) to_verify: Vec<(Bytes, KeyState)>,
+    /// What was read from a stale snapshot, if no transaction checks it. `None`: that would not be all that the
+    /// replies depend on, so the units must run again on a fresh snapshot.
+    pub(super) to_verify: Option<Vec<(Bytes, KeyState)>>,
     pub(super) ranks: DraftRanks,
     /// See [`Draft::take_changes`].
     pub(super) changes: Option<Changes>,
@@ -66,6 +70,7 @@ impl Executed {
             && self.overdue.is_none()
             && self.messages.is_none()
             && self.changes.is_some()
+            && self.to_verify.is_some()
     }
 
     /// Whether the results of these units must wait for a transaction or a read that checks what the draft has seen. If
@@ -109,6 +114,9 @@ pub(super) struct Execution {
     pub(super) earlier: Earlier,
     /// Whether the snapshot has all acknowledged writes.
     pub(super) is_fresh: bool,
+    /// Whether an earlier attempt of these units has failed.
+    pub(super) has_conflicted: bool,
+    pub(super) cursors: Arc<Cursors>,
     /// Set if the draft may overlap with others: those before it; see [`Draft::after`].
     pub(super) predecessors: Option<Vec<Arc<Uncommitted>>>,
 }
@@ -160,7 +168,7 @@ impl Execution {
             // Any other cause may be a consequence of a shortage.
             let stopped = |cause| Stopped { nth, cause: metered.shortage().map_or(cause, Cause::from) };
             let failed = |error| stopped(Cause::Failed(error));
-            let is_unchanged = unit.watched.iter().all(|(key, state)| draft.is_unchanged(key, *state));
+            let is_unchanged = unit.finds_watched_unchanged(&mut draft, self.has_conflicted);
             let (mut of_unit, mut checked) = (Vec::with_capacity(unit.tasks.len()), draft.check_results());
             for task in unit.tasks.iter().take_while(|_| is_unchanged) {
                 let earlier = of_unit.len();
@@ -227,6 +235,10 @@ impl Execution {
                 replies.push(outcome.unwrap_or_else(|refusal| Reply::Error(refusal.0)));
             }
             Task::Command(step) => step.run(&mut draft, unit.needs_receipt, replies),
+            Task::Listing(it) => {
+                let outcome = listing::run((it.command, &it.words), &it.rights, &self.cursors, &mut draft);
+                replies.push(outcome.unwrap_or_else(|refusal| Reply::Error(refusal.0)));
+            }
             Task::Refused(refusal) => replies.push(Reply::Error(refusal.0.clone())),
             Task::Script(call, rights) => {
                 let interpreter = interpreter.as_mut().expect("units with scripts have an interpreter");
@@ -247,11 +259,29 @@ impl Execution {
     /// Encodes and frees the draft on this thread, since both take long for a large one.
     fn finish(self, achieved: Achieved, mut draft: Draft) -> Executed {
         let (database, keys, overdue) = (draft.database(), reported_keys(&draft), draft.overdue());
-        let messages = if database == 0 { None } else { draft.take_messages() };
+        let messages = draft.take_messages();
         let (txn, ranks) = draft.pack();
-        let to_verify = if txn.is_none() && !self.is_fresh { draft.read_states() } else { Vec::new() };
+        let to_verify = match txn {
+            None if !draft.depends_only_on_states(self.is_fresh) => None,
+            None if !self.is_fresh => Some(draft.read_states()),
+            _ => Some(Vec::new()),
+        };
         let (serving, changes) = (self.serving, draft.take_changes());
-        Executed { achieved, serving, database, keys, overdue, txn, messages, to_verify, ranks, changes }
+        let (has_more_keys, absences) = (draft.len() > REPORTED_KEYS_MAX, draft.absences());
+        let used = Used { database, keys: draft.into_keys(REPORTED_KEYS_MAX), has_more_keys, absences };
+        Executed {
+            achieved,
+            serving,
+            database,
+            keys,
+            used,
+            overdue,
+            txn,
+            messages,
+            to_verify,
+            ranks,
+            changes,
+        }
     }
 }
 

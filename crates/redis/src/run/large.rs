@@ -41,23 +41,24 @@ async fn wait_for_turn<'a>(
     permit
 }
 
-/// Returns the one result.
+/// Returns the one result. `None`: another server has become the leader, and is to run the unit.
 pub(super) async fn run(
     runner: &Arc<Runner>,
     map: &Map,
     unit: &Arc<Unit>,
     (mut size, mut reservation): (Size, Option<Reservation>),
     may_forward: bool,
-) -> Vec<UnitResult> {
+) -> Option<Vec<UnitResult>> {
     let units = std::slice::from_ref(unit);
     let may_conflict = unit.writes() && !unit.is_blind();
     let needs_leader = may_conflict && map.takes_large_writes();
     // A follower has no memory for a large draft of its own while it applies one of the leader.
     let prefers_leader = unit.writes() && size == Size::Large && map.takes_large_writes();
-    if let Some(link) = runner.relay.link().filter(|_| (needs_leader || prefers_leader) && may_forward) {
+    let may_forward = || (needs_leader || prefers_leader) && may_forward && unit.witness.may_forward();
+    if let Some(link) = runner.relay.link().filter(|_| may_forward()) {
         reservation = None;
         if let Some(results) = link.run(map.database, units).await {
-            return results;
+            return Some(results);
         }
     }
     let named = || unit.lane_keys(map.database).take(REPORTED_KEYS_MAX);
@@ -77,21 +78,21 @@ pub(super) async fn run(
         };
         // The writes that were on their way are mostly applied after an empty transaction.
         if may_conflict && let Err(error) = map.advance_time(Bytes::from_static(b"-")).await {
-            return vec![Err(error)];
+            return Some(vec![Err(error)]);
         }
         loop {
-            match Run::new(runner, map, units, None).with_size(size, reservation.as_ref()).finish().await {
-                Progress::Done(results) => return results,
+            let run = Run::new(runner, map, units, None).with_size(size, reservation.as_ref(), may_forward());
+            match run.finish().await {
+                Progress::Done(results) => return Some(results),
+                Progress::BusyElsewhere => return None,
                 // It keeps its turn, so that it waits for nothing once it has the memory.
                 Progress::LacksMemory(bytes) => match unit.wait_for_memory(bytes).await {
                     Ok(()) => continue,
-                    Err(error) => return vec![Err(error)],
+                    Err(error) => return Some(vec![Err(error)]),
                 },
                 Progress::Waits(reserved) => awaited = Some(reserved),
                 Progress::Outgrown(needed, _) => size = needed,
-                Progress::Yielded | Progress::BusyElsewhere => {
-                    unreachable!("only the batch of a lane ends so")
-                }
+                Progress::Yielded | Progress::NeedsLane => unreachable!("only small units end so"),
             }
             break;
         }

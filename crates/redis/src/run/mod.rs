@@ -6,6 +6,7 @@
 //! | `overlap`, `chain` | lets the next batch run before the last one is committed |
 //! | `large`, `reservations` | units that run alone, and whose keys others wait for |
 //! | `attempts`, `progress` | runs them, until their transaction is committed |
+//! | `contention` | the turn that they take after a conflict |
 //! | `execute`, `script_host` | runs them on a draft |
 //! | `waiters`, `serving`, `blocked`, `watched` | commands that wait for items |
 //! | `forwarded`, `upkeep` | units that come from followers, and from timers |
@@ -14,6 +15,7 @@ mod attempts;
 mod batch;
 mod blocked;
 mod chain;
+mod contention;
 mod execute;
 mod forwarded;
 mod lanes;
@@ -71,9 +73,12 @@ pub(crate) async fn run(
     let units = within_size(units);
     let levels = || units.iter().flat_map(|unit| unit.steps()).filter_map(|step| step.command.level());
     let may_forward = origin == Origin::Client && levels().all(|level| level <= map.node.feature_level());
+    let may_forward = may_forward && (!units.iter().any(|unit| unit.has_listings()) || map.takes_turns());
+    let mut writes = units.iter().any(|unit| unit.writes());
     loop {
-        match run_once(runner, map, units, may_forward, snapshot.take()).await {
+        match run_once(runner, map, units, (writes, may_forward), snapshot.take()).await {
             Progress::Done(results) => return results,
+            Progress::NeedsLane => writes = true,
             Progress::Waits(reserved) => {
                 units[0].release_memory();
                 reserved.passable().await;
@@ -85,7 +90,10 @@ pub(crate) async fn run(
             }
             // Boxed, so that the future of small units is small.
             Progress::Outgrown(size, reservation) => {
-                return Box::pin(large::run(runner, map, &units[0], (size, reservation), may_forward)).await;
+                let run = large::run(runner, map, &units[0], (size, reservation), may_forward);
+                if let Some(results) = Box::pin(run).await {
+                    return results;
+                }
             }
             Progress::Yielded | Progress::BusyElsewhere => {}
         }
@@ -96,12 +104,13 @@ async fn run_once(
     runner: &Arc<Runner>,
     map: &Map,
     units: &[Arc<Unit>],
-    may_forward: bool,
+    (writes, may_forward): (bool, bool),
     snapshot: Option<Snapshot>,
 ) -> Progress {
-    let (database, writes) = (map.database, units.iter().any(|unit| unit.writes()));
+    let database = map.database;
+    let may_forward = || may_forward && units.iter().all(|unit| unit.witness.may_forward());
     let keys = || units.iter().flat_map(|unit| unit.lane_keys(database));
-    if let Some(link) = (writes && may_forward).then(|| runner.relay.link_for(keys())).flatten()
+    if let Some(link) = (writes && may_forward()).then(|| runner.relay.link_for(keys())).flatten()
         && let Some(results) = link.run(database, units).await
     {
         return Progress::Done(results);
@@ -122,9 +131,9 @@ async fn run_once(
                     units: units.to_vec(),
                     results,
                     deadline,
-                    may_forward,
+                    may_forward: may_forward(),
                     has_yielded: false,
-                    failed_overlaps: 0,
+                    has_failed_overlap: false,
                 },
                 receiver,
             )
@@ -158,22 +167,21 @@ pub(crate) async fn run_one(runner: &Arc<Runner>, map: &Map, unit: &Arc<Unit>, o
 
 /// Runs the batches of a lane, until it is empty or another worker takes over.
 async fn work(runner: Arc<Runner>, database: usize, worker: Worker) {
-    let (map, mut unfinished, mut may_overlap) = (runner.databases.get(database), Vec::new(), true);
+    let (map, mut unfinished) = (runner.databases.get(database), Vec::new());
     loop {
         let rest = std::mem::take(&mut unfinished);
         let jobs = runner.of(database).lanes().next(worker, rest, batch::fitting());
         if jobs.is_empty() {
             return;
         }
-        if may_overlap && runner.long_commit_time().is_some() && map.takes_predecessors() {
+        if batch::may_overlap(&jobs) && runner.long_commit_time().is_some() && map.takes_predecessors() {
             // Boxed, so that the task is small between near servers.
             let run = Box::pin(overlap::run(&runner, map, worker, jobs));
-            may_overlap = AssertUnwindSafe(run).catch_unwind().await.unwrap_or(false);
+            drop(AssertUnwindSafe(run).catch_unwind().await);
         } else {
             // The program exits on a panic. In an embedded server, only the jobs of this batch fail.
             let run = run_batch(&runner, map, worker, jobs);
             unfinished = AssertUnwindSafe(run).catch_unwind().await.unwrap_or_default();
-            may_overlap = true;
         }
     }
 }

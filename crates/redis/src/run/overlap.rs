@@ -63,9 +63,8 @@ struct Overlapping<'a> {
     outcomes: FuturesOrdered<BoxFuture<'a, Outcome>>,
 }
 
-/// Runs a batch and those that follow, until none is in flight. Jobs that have not run are back in the lane. Returns
-/// whether the next batch may overlap with others, too.
-pub(super) async fn run(runner: &Arc<Runner>, map: &Map, worker: Worker, first: Jobs) -> bool {
+/// Runs a batch and those that follow, until none is in flight. Jobs that have not run are back in the lane.
+pub(super) async fn run(runner: &Arc<Runner>, map: &Map, worker: Worker, first: Jobs) {
     let mut lane = Overlapping { runner, map, worker, chain: Chain::new(), outcomes: FuturesOrdered::new() };
     let (mut next, mut batches) = (Some(first), 0_usize);
     while let Some(batch) = next {
@@ -76,7 +75,6 @@ pub(super) async fn run(runner: &Arc<Runner>, map: &Map, worker: Worker, first: 
         }
         next = lane.next_batch().await;
     }
-    !lane.chain.is_broken()
 }
 
 /// `names` are those of the `predecessors`.
@@ -120,7 +118,7 @@ impl<'a> Overlapping<'a> {
 
     /// Returns jobs whose draft is discarded.
     fn run_again(&self, mut jobs: Jobs) {
-        jobs.iter_mut().for_each(|queued| queued.job.failed_overlaps += 1);
+        jobs.iter_mut().for_each(|queued| queued.job.has_failed_overlap = true);
         self.put_back(jobs);
     }
 
@@ -135,6 +133,10 @@ impl<'a> Overlapping<'a> {
     }
 
     async fn start(&mut self, mut jobs: Jobs) {
+        if !batch::may_overlap(&jobs) {
+            self.chain.close();
+            return self.put_back(jobs);
+        }
         let Some((units, lane)) = batch::prepare(&mut jobs, self.runner, self.worker) else { return };
         let run = Run::new(self.runner, self.map, within_size(&units), Some(lane));
         // The program exits on a panic. In an embedded server, only the jobs of this batch fail.
@@ -177,7 +179,7 @@ impl<'a> Overlapping<'a> {
         runner.kept_ranks.keep(executed.ranks, &revision);
         self.outcomes.push_back(match executed.txn.zip(name.clone()) {
             _ if !is_checked => async { Ok(true) }.boxed(),
-            None => map.are_unchanged(executed.to_verify).boxed(),
+            None => map.are_unchanged(executed.to_verify.unwrap_or_default()).boxed(),
             Some((txn, name)) => Box::pin(async move {
                 let committed = runner.timed(map.commit_as(&name, txn)).await;
                 let committed = committed.or_else(|error| if has_changes { Err(error) } else { Ok(None) })?;
@@ -203,6 +205,7 @@ impl<'a> Overlapping<'a> {
         let error = match outcome {
             _ if is_valid => None,
             Err(unknown @ MapError::Unknown(_)) => Some(unknown),
+            Err(held) if held.was_held() => return self.run_again(jobs),
             Err(refused @ MapError::Refused(_)) if jobs[0].job.deadline <= Instant::now() => Some(refused),
             // Nothing was applied. If the error lasts, the next attempt reports it.
             _ => return self.run_again(jobs),

@@ -12,6 +12,8 @@ pub(super) enum Progress {
     Done(Vec<UnitResult>),
     /// They use keys of another batch, and are to run after it.
     Yielded,
+    /// They only read, but have found expired fields to remove. They are to run as writes do.
+    NeedsLane,
     /// They are to run at the leader.
     BusyElsewhere,
     /// The first one changes a key of a large unit, and is to run after that.

@@ -11,9 +11,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use foldhash::HashSet;
-use raftmap::state::{ElementsId, KeyHead, UnreadValue, WriteId};
+use raftmap::state::{ElementsId, KeyHead, KeyRange, UnreadValue, WriteId};
 use raftmap_raft::LogIndex;
-use raftmap_redis_data::source::{Pairs, Source};
+use raftmap_redis_data::source::{ListedKeys, Pairs, Source};
 use tokio::sync::watch;
 
 use crate::unit::{Key, lane_key};
@@ -136,6 +136,14 @@ struct Reserving(Arc<dyn Source>, Arc<Reserved>);
 impl Source for Reserving {
     fn level(&self) -> u8 {
         self.0.level()
+    }
+
+    fn revision(&self) -> LogIndex {
+        self.0.revision()
+    }
+
+    fn keys(&self, database: usize, range: &KeyRange) -> ListedKeys<'_> {
+        self.0.keys(database, range)
     }
 
     fn revision_of(&self, write: WriteId) -> Option<LogIndex> {

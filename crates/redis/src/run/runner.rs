@@ -60,16 +60,15 @@ pub(super) struct Job {
     pub(super) may_forward: bool,
     /// Whether its batch was given up once, in favor of another one. That is not repeated, so that it cannot starve.
     pub(super) has_yielded: bool,
-    /// How often its draft was discarded while the drafts of its lane overlapped.
-    pub(super) failed_overlaps: u32,
+    /// Whether its draft was discarded while the drafts of its lane overlapped.
+    pub(super) has_failed_overlap: bool,
 }
 
 impl Job {
-    /// Whether its time is over, or its client has disconnected.
-    pub(super) fn is_overdue_or_abandoned(&self, now: Instant) -> bool {
+    /// Whether its time is over, unless it `is_sure_to_run`, or its client has disconnected.
+    pub(super) fn is_overdue_or_abandoned(&self, now: Instant, is_sure_to_run: impl Fn() -> bool) -> bool {
         // A draft can be discarded through the fault of an earlier one. That earns one more attempt, however late.
-        let has_extra_attempt = self.failed_overlaps == 1;
-        (self.deadline <= now && !has_extra_attempt) || self.results.is_closed()
+        (self.deadline <= now && !self.has_failed_overlap && !is_sure_to_run()) || self.results.is_closed()
     }
 
     /// Tells the client, unless it has disconnected.

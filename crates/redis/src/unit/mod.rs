@@ -1,12 +1,13 @@
 //! What runs atomically: a command, a script, or a transaction.
 
 mod direct;
+mod witness;
 
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use raftmap::users::Rights;
-use raftmap_redis_data::command::{self, Command, Wait};
+use raftmap_redis_data::command::{self, Command, ConnectionCommand, Run, Wait};
 use raftmap_redis_data::draft::{Draft, KeyState};
 use raftmap_redis_data::limits::{Size, WORD_BYTES};
 use raftmap_redis_data::refusal::Refusal;
@@ -17,7 +18,9 @@ use raftmap_redis_lua::ScriptCall;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub(crate) use self::direct::Direct;
+pub(crate) use self::witness::Witness;
 use crate::map::MapError;
+use crate::map::listing::is_listing;
 use crate::memory::Claim;
 
 /// A unit with more bytes than this needs a draft, since the map would refuse its operations.
@@ -52,6 +55,7 @@ pub(crate) fn reply_bytes(results: &[UnitResult]) -> usize {
 pub(crate) struct Unit {
     pub(crate) tasks: Vec<Task>,
     pub(crate) watched: Vec<(Bytes, KeyState)>,
+    pub(crate) witness: Witness,
     /// Whether its one task writes a receipt if it pops something. The name of that is then a second reply.
     pub(crate) needs_receipt: bool,
     /// Where its memory is counted. What the server runs in bounded steps has none.
@@ -62,6 +66,8 @@ pub(crate) enum Task {
     Command(Step),
     /// With the rights of its user, which each of its commands must pass.
     Script(Arc<ScriptCall>, Arc<Rights>),
+    /// `KEYS`, `SCAN`, `DBSIZE` or `RANDOMKEY` in a transaction.
+    Listing(Box<Listing>),
     /// A script in a transaction that was rejected. The other tasks still run.
     Refused(Refusal),
     /// Serves the blocked commands of these keys. One of them may be `new`.
@@ -71,6 +77,24 @@ pub(crate) enum Task {
     },
     /// Does what the timer with this name says.
     Timer(Bytes),
+}
+
+/// A command that lists the keys which its user may read.
+pub(crate) struct Listing {
+    pub(crate) name: &'static str,
+    pub(crate) command: ConnectionCommand,
+    pub(crate) words: Vec<Bytes>,
+    pub(crate) rights: Arc<Rights>,
+}
+
+impl Task {
+    /// `None` if the command lists no keys.
+    pub(crate) fn listing(command: &'static Command, words: &[Bytes], rights: &Arc<Rights>) -> Option<Self> {
+        let Run::Connection(of) = command.run else { return None };
+        let listing =
+            || Listing { name: command.name, command: of, words: words.to_vec(), rights: Arc::clone(rights) };
+        is_listing(of).then(|| Self::Listing(Box::new(listing())))
+    }
 }
 
 /// A command on keys, with its arguments.
@@ -114,7 +138,8 @@ pub(crate) fn write_receipt(draft: &mut Draft, undo: &[Bytes]) -> Option<Reply> 
 
 impl Unit {
     pub(crate) fn of(task: Task) -> Self {
-        Self { tasks: vec![task], watched: Vec::new(), needs_receipt: false, claim: OnceLock::new() }
+        let (watched, witness) = Default::default();
+        Self { tasks: vec![task], watched, witness, needs_receipt: false, claim: OnceLock::new() }
     }
 
     pub(crate) fn charged_to(self, claim: &Arc<Claim>) -> Self {
@@ -156,7 +181,7 @@ impl Unit {
             Task::Script(call, _) => &call.keys[..],
             Task::Wake { keys, .. } => keys,
             Task::Timer(key) => std::slice::from_ref(key),
-            Task::Command(_) | Task::Refused(_) => &[],
+            Task::Command(_) | Task::Listing(_) | Task::Refused(_) => &[],
         });
         of_steps.chain(others).chain(self.watched.iter().map(|(key, _)| key))
     }
@@ -177,7 +202,7 @@ impl Unit {
             Task::Command(step) => step.command.writes,
             Task::Script(call, _) => call.writes,
             Task::Wake { .. } | Task::Timer(_) => true,
-            Task::Refused(_) => false,
+            Task::Listing(_) | Task::Refused(_) => false,
         })
     }
 
@@ -192,6 +217,26 @@ impl Unit {
 
     pub(crate) fn has_scripts(&self) -> bool {
         self.scripts().next().is_some()
+    }
+
+    pub(crate) fn has_listings(&self) -> bool {
+        self.tasks.iter().any(|task| matches!(task, Task::Listing(_)))
+    }
+
+    /// Whether no key that it watches has changed. The draft then depends on that.
+    pub(crate) fn finds_watched_unchanged(&self, draft: &mut Draft, has_conflicted: bool) -> bool {
+        if self.watched.is_empty() {
+            return true;
+        }
+        let Some(unwritten_through) = self.witness.unwritten_through(draft.revision(), has_conflicted) else {
+            return false;
+        };
+        let is_unchanged = self.watched.iter().all(|(key, state)| draft.is_unchanged(key, *state));
+        if is_unchanged {
+            let absent = self.watched.iter().filter(|(_, state)| state.is_absent());
+            draft.depend_on_absence(absent.map(|(key, _)| key), unwritten_through);
+        }
+        is_unchanged
     }
 
     /// Whether it can run without reading first.

@@ -2,7 +2,10 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use raftmap_state::KeyRange;
+
 use super::*;
+use crate::source::ListedKeys;
 
 /// Passes reads on to `source`, and counts them.
 pub(super) struct Counting {
@@ -38,6 +41,14 @@ impl Counting {
 impl Source for Counting {
     fn level(&self) -> u8 {
         self.source.level()
+    }
+
+    fn revision(&self) -> LogIndex {
+        self.source.revision()
+    }
+
+    fn keys(&self, database: usize, range: &KeyRange) -> ListedKeys<'_> {
+        self.source.keys(database, range)
     }
 
     fn revision_of(&self, write: WriteId) -> Option<LogIndex> {

@@ -65,7 +65,7 @@ fn keys_that_were_dropped_from_memory_keep_their_changes_and_conditions() {
             // These displace the values and the structures.
             run_on(&mut draft, "EXISTS large0 large1 large2 large3 large4");
             (0..4200).for_each(|nth| drop(run_on(&mut draft, &format!("SADD {round}-{nth} m"))));
-            assert!(!draft.is_deleted(b"read"));
+            assert!(!draft.is_changed(b"read"));
         }
         assert_eq!(["RENAME moved new", "HGET new n"].map(|line| run_on(&mut draft, line)), ["OK", "2"]);
         draft.take_transaction().unwrap()

@@ -4,12 +4,24 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fastrand::Rng;
+use raftmap::users::Rights;
+use raftmap_redis_data::command;
 
-use super::store::NOW_MS;
-use crate::unit::Unit;
+use super::store::START_MS;
+use crate::unit::{Task, Unit};
 
-pub(super) fn unit(line: &str) -> Arc<Unit> {
-    Arc::new(Unit::of_request(line.split(' ').map(|word| Bytes::from(word.to_owned())).collect()).unwrap())
+/// Semicolons separate the commands of a transaction.
+pub(super) fn unit(line: &str) -> Unit {
+    let task = |line: &str| {
+        let request: Vec<_> = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
+        let listing =
+            Task::listing(command::find(&request).unwrap(), &request[1..], &Rights::all_keys().into());
+        listing.unwrap_or_else(|| Unit::of_request(request).unwrap().tasks.remove(0))
+    };
+    let mut tasks = line.split("; ").map(task);
+    let mut unit = Unit::of(tasks.next().unwrap());
+    unit.tasks.extend(tasks);
+    unit
 }
 
 pub(super) fn any_command(rng: &mut Rng) -> String {
@@ -35,7 +47,11 @@ pub(super) fn any_command(rng: &mut Rng) -> String {
         24..=26 => format!("INCR text{key}"),
         27 => format!("MGET text{key} text{other}"),
         28 => {
-            format!("PEXPIREAT {}{key} {}", ["list", "text"][rng.usize(..2)], NOW_MS + 1 + u64::from(number))
+            format!(
+                "PEXPIREAT {}{key} {}",
+                ["list", "text"][rng.usize(..2)],
+                START_MS + 1 + u64::from(number)
+            )
         }
         29 => format!("PERSIST {}{key}", ["list", "text"][rng.usize(..2)]),
         30 => format!("PTTL {}{key}", ["list", "text"][rng.usize(..2)]),
@@ -43,6 +59,46 @@ pub(super) fn any_command(rng: &mut Rng) -> String {
         32 | 33 => format!("PEXPIRE {}{key} {}", ["list", "scores"][rng.usize(..2)], 1 + number),
         _ => format!("LLEN list{key}"),
     }
+}
+
+/// Like [`any_command`], while time passes. What reads or sets an absolute time would differ between a batch and the
+/// model.
+pub(super) fn any_timeless_command(rng: &mut Rng) -> String {
+    std::iter::repeat_with(|| any_command(rng))
+        .find(|line| !line.contains("PTTL") && !line.contains("AT "))
+        .unwrap()
+}
+
+/// A write that reads nothing, as other ports send them. The flags are often absent.
+pub(super) fn any_blind_write(rng: &mut Rng) -> String {
+    match rng.u8(..4) {
+        0 => format!("SET text{} {}", rng.u8(..2), rng.u8(..50)),
+        1 => format!("SET flag{} on PX {}", rng.u8(..2), rng.u8(1..4)),
+        _ => format!("SET page{} cached PX {}", rng.u8(..40), rng.u8(1..150)),
+    }
+}
+
+/// A transaction that lists keys, or one that lets a flag come and go.
+pub(super) fn any_transaction(rng: &mut Rng) -> String {
+    let (key, page) = (rng.u8(..2), rng.u8(..40));
+    match rng.u8(..9) {
+        0 => format!("KEYS page*; SET page{page} new"),
+        1 => format!("DEL page{page}; KEYS page1*; INCR text{key}"),
+        2 => format!("LPUSH list{key} {page}; DBSIZE"),
+        3 => format!("SCAN 0 COUNT 4; SET flag{key} on"),
+        4 => format!("KEYS *{key}; DEL flag{key}"),
+        5 => format!(
+            "{}; INCR text{key}",
+            (0..40).map(|page| format!("DEL page{page}")).collect::<Vec<_>>().join("; ")
+        ),
+        6 => format!("SET flag{key} on; DEL flag{key}"),
+        7 => format!("SET flag{key} on"),
+        _ => format!("DEL flag{key}"),
+    }
+}
+
+pub(super) fn any_watched_key(rng: &mut Rng) -> Bytes {
+    format!("{}{}", ["flag", "flag", "queue", "text", "unused"][rng.usize(..5)], rng.u8(..2)).into()
 }
 
 /// A command that blocks, or one that can end its wait. The list `queue` is often empty.
@@ -67,9 +123,10 @@ pub(super) fn reads_of_all_keys() -> impl Iterator<Item = Arc<Unit>> {
         "ZRANGE scores# 0 -1 WITHSCORES",
         "HGETALL hash#",
         "GET text#",
+        "KEYS *#",
         "PTTL text#",
         "PTTL scores#",
         "PTTL list#",
     ];
-    reads.into_iter().flat_map(|read| ["0", "1"].map(|key| unit(&read.replace('#', key))))
+    reads.into_iter().flat_map(|read| ["0", "1"].map(|key| Arc::new(unit(&read.replace('#', key)))))
 }

@@ -1,0 +1,137 @@
+//! What a draft relies on that no row shows: that a range has no other keys than those listed, and that a watched key
+//! has not come and gone. Its transaction asks the leader to confirm that no such key was written since the read.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU64;
+
+use bytes::Bytes;
+use raftmap_raft::LogIndex;
+use raftmap_state::internal::is_timer;
+use raftmap_state::{KeyRange, LEVEL_OF_TURNS, ListedKey, PackedTxn, Scope, Unwritten};
+
+use super::Draft;
+use crate::collection::Type;
+use crate::source::map_name;
+
+#[derive(Default)]
+pub(super) struct Absences {
+    /// The listed ranges of all databases.
+    ranges: Scope,
+    /// The earliest deadline of a listed key.
+    deadline_ms: Option<NonZeroU64>,
+    watched: Vec<Bytes>,
+    /// Set if the watched keys were last seen unwritten before the draft's revision.
+    watched_at: Option<LogIndex>,
+    /// The keys that the first `examined` slots have found absent. Commands may have created them.
+    unstored: BTreeSet<Bytes>,
+    examined: usize,
+}
+
+/// The part of a range that was read.
+#[must_use = "a result that depends on the listing needs `Draft::depend_on`"]
+pub struct Listing {
+    range: KeyRange,
+    deadline_ms: Option<NonZeroU64>,
+}
+
+fn earliest(one: Option<NonZeroU64>, other: Option<NonZeroU64>) -> Option<NonZeroU64> {
+    one.into_iter().chain(other).min()
+}
+
+impl Absences {
+    pub(super) fn take_listings(&mut self, other: &mut Self) {
+        self.ranges.add(&std::mem::take(&mut other.ranges));
+        self.deadline_ms = earliest(self.deadline_ms, other.deadline_ms);
+    }
+}
+
+impl Draft {
+    /// Passes the keys of a range to `take` in order, with the changes of this draft, until that returns `false`.
+    pub fn list_keys(&mut self, range: KeyRange, mut take: impl FnMut(&Bytes, Type) -> bool) -> Listing {
+        if !self.predecessors.is_empty() {
+            // The source does not list their keys, so this draft must run again after them.
+            self.changes = None;
+        }
+        let Self { absences, slots, source, overdue, .. } = self;
+        let new_slots = slots.get_range(absences.examined..).into_iter().flatten();
+        let unstored = new_slots.filter(|(key, slot)| !slot.existed() && !is_timer(key));
+        absences.unstored.extend(unstored.map(|(key, _)| key.clone()));
+        absences.examined = slots.len();
+
+        let unstored = absences.unstored.range(range.start.clone()..).take_while(|key| range.contains(key));
+        let (mut unstored, mut stored) = (unstored.peekable(), source.keys(self.database, &range).peekable());
+        let mut listing = Listing { range: range.clone(), deadline_ms: None };
+        loop {
+            let next_stored = stored.peek().map(|listed| &listed.record.key);
+            let (key, stored_kind) = match unstored.next_if(|key| next_stored.is_none_or(|next| *key < next))
+            {
+                Some(key) => (key.clone(), None),
+                None => {
+                    let Some(ListedKey { record, deadline_ms }) = stored.next() else { return listing };
+                    listing.deadline_ms = earliest(listing.deadline_ms, deadline_ms);
+                    if record.expires_at_ms.is_some_and(|time_ms| time_ms.get() <= self.now_ms) {
+                        *overdue = Some(record.key.clone());
+                    }
+                    (record.key, Some(Type::of(&record.value)))
+                }
+            };
+            let kind = match slots.get(&key) {
+                Some(slot) if slot.is_changed => slot.now.as_ref().map(|now| now.content.kind()),
+                _ => stored_kind,
+            };
+            if kind.is_some_and(|kind| !take(&key, kind)) {
+                listing.range.end = [&key[..], &[0]].concat().into();
+                return listing;
+            }
+        }
+    }
+
+    /// Lets the transaction fail if a key of the listing is created, changed or removed first, or expires.
+    pub fn depend_on(&mut self, Listing { range, deadline_ms }: Listing) {
+        self.absences.ranges.add_range(&map_name(self.database), &range);
+        self.absences.deadline_ms = earliest(self.absences.deadline_ms, deadline_ms);
+    }
+
+    /// Lets the transaction fail if one of these absent keys is written after the revision `unwritten_through`.
+    pub fn depend_on_absence<'a>(
+        &mut self,
+        keys: impl Iterator<Item = &'a Bytes>,
+        unwritten_through: LogIndex,
+    ) {
+        self.absences.watched.extend(keys.cloned());
+        if unwritten_through < self.source.revision() {
+            let watched_at = self.absences.watched_at.get_or_insert(unwritten_through);
+            *watched_at = unwritten_through.min(*watched_at);
+        }
+    }
+
+    /// The revision that it reads.
+    pub fn revision(&self) -> LogIndex {
+        self.source.revision()
+    }
+
+    /// Whether the [states of its keys](Self::read_states) are all that it depends on, besides what a snapshot shows
+    /// that `is_fresh`.
+    pub fn depends_only_on_states(&self, is_fresh: bool) -> bool {
+        let Absences { ranges, watched, watched_at, .. } = &self.absences;
+        if is_fresh { watched_at.is_none() } else { ranges.is_empty() && watched.is_empty() }
+    }
+
+    /// The listed ranges, and the watched keys that are absent.
+    pub fn absences(&self) -> Scope {
+        let mut scope = self.absences.ranges.clone();
+        if !self.absences.watched.is_empty() {
+            scope.add_keys(&map_name(self.database), &self.absences.watched);
+        }
+        scope
+    }
+
+    pub(super) fn add_conditions_on_absences(&self, txn: &mut PackedTxn) {
+        let scope = self.absences();
+        if !scope.is_empty() && self.source.level() >= LEVEL_OF_TURNS {
+            let since = self.absences.watched_at.unwrap_or(self.source.revision());
+            txn.when_unwritten(Unwritten { since, scope });
+            self.absences.deadline_ms.inspect(|deadline_ms| txn.before(deadline_ms.get()));
+        }
+    }
+}
