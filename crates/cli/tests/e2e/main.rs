@@ -54,6 +54,7 @@ mod process;
 mod redis;
 mod redis_access;
 mod redis_as_one;
+mod redis_atomicity;
 mod redis_databases;
 mod redis_distance;
 mod redis_hashes;
@@ -64,6 +65,7 @@ mod redis_queues;
 mod redis_replies;
 mod redis_scripts;
 mod redis_sizes;
+mod redis_turns;
 mod renewals;
 #[path = "../../src/bench/stores/resp.rs"]
 mod resp;

@@ -16,7 +16,7 @@ use crate::redis_pipelines::{send, with_addresses};
 use crate::support::{World, until};
 
 /// Servers with this delay in each direction, and their leader.
-async fn distant_servers(delay: Duration) -> (World, Network, NodeId) {
+pub(crate) async fn distant_servers(delay: Duration) -> (World, Network, NodeId) {
     let mut network = None;
     let mut world = World::create(|plan| {
         plan.serve_arguments.extend(ARGUMENTS.map(Into::into));
