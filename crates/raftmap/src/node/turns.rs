@@ -9,6 +9,7 @@ use raftmap_replica::live::TURN_SILENCE_MS_MAX;
 use raftmap_state::{MapName, PackedTxn, Scope, Turn, TurnId, TurnStep};
 use tokio::time::sleep;
 use tokio_util::task::AbortOnDropHandle;
+use tracing::warn;
 
 use super::Node;
 use super::large_writes::call;
@@ -45,8 +46,14 @@ impl Node {
         let revision = self.step_turn(id, TurnStep::Begin(scope), timeout).await?;
         let node = self.clone();
         turn.continuing = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            loop {
+            for nth in 1.. {
                 sleep(SILENCE_MAX / SIGNS_OF_LIFE).await;
+                if nth == SIGNS_OF_LIFE {
+                    warn!(
+                        "a Redis script or transaction that runs again after a conflict has taken over 5 s: \
+                         writes to its keys wait, and no key expires until it ends"
+                    );
+                }
                 drop(node.step_turn(id, TurnStep::Continue, SILENCE_MAX).await);
             }
         })));

@@ -106,27 +106,21 @@ fn search(draft: &mut Draft, cursor: u64, range: KeyRange) -> Option<Bytes> {
 
 /// Any key that exists is a right answer, so only an empty database depends on other keys.
 fn random_key(draft: &mut Draft, cursors: &Cursors, rights: &MapRights) -> Option<Bytes> {
-    for start in [cursors.random_position(draft.database()), Bytes::new()] {
-        let (mut keys, is_whole) = (Vec::new(), start.is_empty());
-        let listing = draft.list_keys(KeyRange { start, end: Bytes::new() }, |key, _| {
+    let database = draft.database();
+    let mut choices = |start| {
+        let mut keys = Vec::new();
+        drop(draft.list_keys(KeyRange { start, end: Bytes::new() }, |key, _| {
             keys.extend(rights.read().contains(key).then(|| key.clone()));
             keys.len() < RANDOM_CHOICES
-        });
-        if let Some(last) = keys.last() {
-            cursors.set_random_position(draft.database(), next_key(last));
-        }
-        // A hash is gone if its last fields have expired.
-        fastrand::shuffle(&mut keys);
-        if let Some(key) = keys.iter().find(|key| draft.kind(key).is_some()) {
-            return Some(Bytes::copy_from_slice(key));
-        }
-        if !keys.is_empty() {
-            return random_key(draft, cursors, rights);
-        }
-        if is_whole {
-            draft.depend_on(listing);
-            break;
-        }
-    }
-    None
+        }));
+        Some(keys).filter(|keys| !keys.is_empty())
+    };
+    let keys =
+        choices(cursors.random_position(database)).or_else(|| choices(Bytes::new())).unwrap_or_default();
+    cursors.set_random_position(database, keys.last().map(|last| next_key(last)).unwrap_or_default());
+    let key = fastrand::choice(&keys).map(|key| Bytes::copy_from_slice(key));
+    let range = key.as_ref().map(|key| KeyRange { start: key.clone(), end: next_key(key) });
+    let listing = draft.list_keys(range.unwrap_or_default(), |_, _| true);
+    draft.depend_on(listing);
+    key
 }
