@@ -8,7 +8,7 @@ use crate::redis::{ARGUMENTS, Redis};
 use crate::redis_databases::connect;
 use crate::redis_pipelines::send;
 use crate::redis_queues::wait_for;
-use crate::support::{World, soon};
+use crate::support::{World, soon, until};
 
 const SMALL_LIMITS: [&str; 2] = ["--redis-value-bytes-max=1000", "--redis-write-bytes-max=1000"];
 /// It exceeds the small limit of values.
@@ -123,7 +123,8 @@ async fn a_job_returns_if_the_next_request_finds_no_leader() {
     assert_eq!(worker.ask("LPOP jobs").await.unwrap(), "invoice");
     world.pause(stalled).unwrap();
     world.kill(leader).unwrap();
-    world.status_when(follower, "without a leader", |status| !status.problem.is_empty()).await;
+    until("no leader", async || world.metric(follower, "raftmap_has_leader").await.filter(|has| *has == 0))
+        .await;
     // On a slow machine, the server has closed the connection by now.
     let reply = worker.ask("ZADD retry 1 invoice").await;
     assert!(reply.as_ref().ok().is_none_or(|reply| reply.starts_with("-LOADING")), "{reply:?}");

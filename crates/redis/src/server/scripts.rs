@@ -257,7 +257,7 @@ mod tests {
             }
             let pool = &scripts.lock().evaluated;
             assert!(pool.order.len() <= EVALUATED_MAX.0 && pool.bytes <= EVALUATED_MAX.1);
-            assert_eq!(pool.bytes, pool.oldest_first().map(|known| known.script.source.len()).sum());
+            assert_eq!(pool.bytes, pool.oldest_first().map(|known| known.script.source.len()).sum::<usize>());
         }
         assert!(has(&scripts, "return 'loaded'") && !has(&scripts, "return 0"));
     }
