@@ -45,6 +45,8 @@ pub struct Interpreter {
 struct Loaded {
     of: (Arc<Script>, Arc<dyn Any>),
     script: Function,
+    /// Tells whether the last run has changed something that the next one would see.
+    is_changed: Function,
     lua: Lua,
 }
 
@@ -72,7 +74,7 @@ impl Interpreter {
         let result = host::with_script(draft, host, (call, needs_undo), run)?;
         let is_small = || loaded.lua.used_memory() <= KEPT_BYTES_MAX;
         // A stop can leave an engine that fails at every instruction.
-        let is_as_new = budget::stopped().is_none() && !is_changed(&loaded.lua);
+        let is_as_new = budget::stopped().is_none() && !loaded.is_changed.call(()).unwrap_or(true);
         if is_as_new && (is_small() || (loaded.lua.gc_collect().is_ok() && is_small())) {
             self.engines.drain(..(self.engines.len() + 1).saturating_sub(KEPT_MAX));
             self.engines.push(loaded);
@@ -91,7 +93,8 @@ impl Interpreter {
             return Ok(loaded);
         }
         let (lua, of) = (engine().map_err(no_engine)?, (Arc::clone(&call.script), user));
-        Ok(Loaded { of, script: compile(&lua, &call.script.code)?, lua })
+        let is_changed = lua.named_registry_value("raftmap_is_changed").map_err(no_engine)?;
+        Ok(Loaded { of, script: compile(&lua, &call.script.code)?, is_changed, lua })
     }
 }
 
@@ -99,13 +102,6 @@ impl Drop for Interpreter {
     fn drop(&mut self) {
         KEPT.set(std::mem::take(&mut self.engines));
     }
-}
-
-/// Whether the last run has changed something in an engine that the next one would see.
-fn is_changed(lua: &Lua) -> bool {
-    lua.named_registry_value::<Function>("raftmap_is_changed")
-        .and_then(|check| check.call(()))
-        .unwrap_or(true)
 }
 
 /// `redis.log`. Any user can call it in a loop, so its lines are for debugging only.
