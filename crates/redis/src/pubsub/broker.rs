@@ -142,13 +142,17 @@ impl Broker {
         }
     }
 
+    fn database_of(&self, map: &MapName) -> Option<usize> {
+        self.maps.iter().position(|it| it == map)
+    }
+
     async fn deliver(&self, feed: &MessageFeed) {
         loop {
             match feed.next().await {
                 Fed::Changes(changes) => {
                     let view = self.view().unwrap_or_default();
                     for (map, change) in changes {
-                        let Some(database) = self.maps.iter().position(|it| *it == map) else { continue };
+                        let Some(database) = self.database_of(&map) else { continue };
                         self.subscribers().deliver(database, &change, view.settings.at(change.revision.0));
                         if change.record.key == EVENTS_KEY && change.record.value.len() > FEW_EVENTS_BYTES {
                             yield_now().await;
@@ -156,10 +160,12 @@ impl Broker {
                     }
                 }
                 Fed::Gap => self.subscribers().lose(|_| true),
-                Fed::GapInKeys => {
-                    let setting = self.setting();
-                    self.subscribers()
-                        .lose(|topic| setting.reaches(topic) && !DatabaseSet::of_topic(topic).is_empty());
+                Fed::GapInKeys(map) => {
+                    let (setting, Some(database)) = (self.setting(), self.database_of(&map)) else {
+                        continue;
+                    };
+                    let covers = |topic: &Topic| DatabaseSet::of_topic(topic).contains(database);
+                    self.subscribers().lose(|topic| setting.reaches(topic) && covers(topic));
                 }
             }
             yield_now().await;

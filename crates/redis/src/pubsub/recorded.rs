@@ -10,14 +10,11 @@ use bytes::Bytes;
 use raftmap::ReadAndWrite;
 use raftmap::api::Call;
 use raftmap::node::Node;
-use raftmap::state::{Records, RecordsChange};
+use raftmap::state::{LEVEL_OF_TURNS, Records, RecordsChange};
 use raftmap_redis_data::notification::{DatabaseSet, Flags};
 use tracing::debug;
 
 use super::setting::{History, Setting};
-
-/// The lowest level with messages of events.
-pub(crate) const LEVEL_OF_EVENTS: u8 = 19;
 
 const FLAGS_KEY: &[u8] = b"redis/notify-keyspace-events";
 /// The field of a member with its databases.
@@ -51,7 +48,7 @@ impl Recorded {
     /// `None` until all servers know the messages with events.
     pub(super) fn view(&self) -> Option<Arc<View>> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_none() && self.node.feature_level() < LEVEL_OF_EVENTS {
+        if last.is_none() && self.node.feature_level() < LEVEL_OF_TURNS {
             return None;
         }
         let (last, records) = (last.get_or_insert_default(), self.node.records());

@@ -70,7 +70,7 @@ impl<E: Engine> StateMachine<E> {
     pub(super) fn update_awaited(&mut self, overlay: &mut Overlay<'_, E>) -> Result<(), StateError> {
         let Applied { expiry, offset, level, .. } = self.applied;
         let mut hashes = Vec::new();
-        for KeyChange { kind, map, key, row } in overlay.map_changes(&self.maps) {
+        for KeyChange { kind, map, key, row, .. } in overlay.map_changes(&self.maps) {
             let is_of_key = !matches!(kind, ChangeKind::Published | ChangeKind::MapDropped);
             if !is_of_key || !self.awaited.has_key(map, key) {
                 continue;

@@ -7,6 +7,7 @@ use super::StateMachine;
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::{Applied, Head, layout};
+use crate::internal::EVENTS_KEY;
 use crate::model::key_change::{ChangeKind, KeyChange};
 use crate::rows::overlay::Overlay;
 use crate::rows::whole_hash::{self, Joiner};
@@ -27,8 +28,14 @@ impl<E: Engine> StateMachine<E> {
         let (at, mut joiner, mut watched) =
             (Moment::new(index, expiry, offset), Joiner::new(level), Vec::new());
         let with_keys = !self.has_committed_stage || self.make_room(overlay, index, changes);
-        let is_wanted = |changed: &KeyChange<'_>| with_keys || changed.kind == ChangeKind::Published;
-        for changed in overlay.map_changes(&self.maps).filter(is_wanted) {
+        for mut changed in overlay.map_changes(&self.maps) {
+            if !with_keys && changed.kind != ChangeKind::Published {
+                // No message has the events of expiry.
+                if changed.lapse.is_none() && changed.kind != ChangeKind::Expired {
+                    continue;
+                }
+                changed = KeyChange { kind: ChangeKind::Expired, lapse: None, row: None, ..changed };
+            }
             let mut change = Change::new(&mut self.change_buffer, at, offset, changed);
             let lacks_value = |row: &Bytes| {
                 layout::address_in(row).is_some() || (joiner.is_active() && whole_hash::may_be_small(row))
@@ -49,7 +56,8 @@ impl<E: Engine> StateMachine<E> {
             joiner.in_overlay(overlay, row)?.put(&mut whole);
             let row = whole.freeze();
             read_bytes += row.len();
-            let changed = KeyChange { kind: ChangeKind::Set, map: &map, key: &key, row: Some(&row) };
+            let lapse = changes[nth].lapse;
+            let changed = KeyChange { kind: ChangeKind::Set, lapse, map: &map, key: &key, row: Some(&row) };
             changes[nth] = Change::new(&mut self.change_buffer, at, offset, changed);
         }
         overlay.add_bytes(read_bytes);
@@ -58,13 +66,20 @@ impl<E: Engine> StateMachine<E> {
 
     /// Reserves memory for the changes of a large write. Returns `false` if they are too large for any watcher.
     fn make_room(&self, overlay: &Overlay<'_, E>, index: LogIndex, changes: &mut Vec<Change>) -> bool {
-        let add = |(count, bytes), changed: KeyChange<'_>| (count + 1, bytes + changed.bytes());
-        let (count, bytes) = overlay.map_changes(&self.maps).fold((0, 0), add);
-        let has_use = self.changes.has_use_for(bytes);
+        let (mut count, mut bytes, mut for_listeners) = (0, 0, None);
+        for changed in overlay.map_changes(&self.maps) {
+            (count, bytes) = (count + 1, bytes + changed.bytes());
+            match changed.kind {
+                // Messages come last. One with events replaces the keys.
+                ChangeKind::Published => for_listeners = for_listeners.filter(|_| changed.key != EVENTS_KEY),
+                _ => for_listeners = Some(changed.map),
+            }
+        }
+        let has_use = self.changes.has_use_for(bytes, for_listeners);
         if has_use {
             changes.reserve_exact(count);
         } else {
-            self.changes.skip(index);
+            self.changes.skip(index, for_listeners);
         }
         has_use
     }

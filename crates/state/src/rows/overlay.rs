@@ -16,7 +16,7 @@ use crate::error::{EngineError, StateError};
 use crate::format::table::{self, Span};
 use crate::format::{Head, MapRow, decode_element_id_count, encode_element_id_count, layout};
 use crate::model::address::Address;
-use crate::model::key_change::{ChangeKind, KeyChange};
+use crate::model::key_change::{ChangeKind, KeyChange, Lapse};
 use crate::model::map_name::{MapId, MapName};
 
 /// The initial size of the shared buffer for encoded rows, in bytes.
@@ -93,7 +93,7 @@ struct ChangedRow {
 struct Change {
     /// The row's index in [`Overlay::rows`].
     row_index: usize,
-    /// The row was removed because it had expired.
+    /// The row that it has removed or replaced had expired.
     expired: bool,
     /// The row's previous state is in [`Overlay::replaced`].
     replaces: bool,
@@ -260,6 +260,13 @@ impl<'a, E: Engine> Overlay<'a, E> {
         self.change(key, None, true);
     }
 
+    /// Notes that the row which the last change has replaced had expired.
+    pub(crate) fn note_expired(&mut self) {
+        if let Some(change) = self.changes.last_mut() {
+            change.expired = true;
+        }
+    }
+
     /// Allows reading ranges of maps, which few entries do.
     pub(crate) fn order_maps(&mut self) {
         let missing = std::mem::replace(&mut self.unordered, Unordered::Nothing);
@@ -395,17 +402,21 @@ impl<'a, E: Engine> Overlay<'a, E> {
     pub(crate) fn map_changes<'m>(&'m self, maps: &'m Maps) -> impl Iterator<Item = KeyChange<'m>> {
         let messages = self.messages.iter().map(|(map, key, message)| KeyChange {
             kind: ChangeKind::Published,
+            lapse: None,
             map,
             key,
             row: Some(message),
         });
         let dropped = self.dropped.iter().map(|map| KeyChange {
             kind: ChangeKind::MapDropped,
+            lapse: None,
             map,
             key: &[],
             row: None,
         });
-        let of_maps = self.changes.iter().filter(|change| change.is_first).filter_map(|change| {
+        let expired_later = self.changes.iter().filter(|change| change.expired && !change.is_first);
+        let expired_later: BTreeSet<_> = expired_later.map(|change| change.row_index).collect();
+        let of_maps = self.changes.iter().filter(|change| change.is_first).filter_map(move |change| {
             let (row_key, row) = self.rows.get_index(change.row_index)?;
             let (id, key) = table::decode_map_key(row_key)?;
             let map = maps.name(id)?;
@@ -414,7 +425,12 @@ impl<'a, E: Engine> Overlay<'a, E> {
                 None if change.expired => ChangeKind::Expired,
                 None => ChangeKind::Deleted,
             };
-            Some(KeyChange { kind, map, key, row: row.value.as_ref() })
+            let lapse = match kind {
+                ChangeKind::Set if change.expired => Some(Lapse::Before),
+                ChangeKind::Deleted if expired_later.contains(&change.row_index) => Some(Lapse::After),
+                _ => None,
+            };
+            Some(KeyChange { kind, lapse, map, key, row: row.value.as_ref() })
         });
         dropped.chain(of_maps).chain(messages)
     }

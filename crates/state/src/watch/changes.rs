@@ -9,7 +9,7 @@ use raftmap_raft::LogIndex;
 use super::position::Position;
 use super::watched::Watched;
 use crate::model::expiry_time::ExpiryTime;
-use crate::model::key_change::{ChangeKind, KeyChange};
+use crate::model::key_change::{ChangeKind, KeyChange, Lapse};
 use crate::model::map_name::MapName;
 use crate::model::time_offset::TimeOffset;
 
@@ -43,6 +43,7 @@ impl KeyChange<'_> {
 pub(crate) struct Change {
     pub(crate) at: Moment,
     pub(crate) kind: ChangeKind,
+    pub(crate) lapse: Option<Lapse>,
     /// Whether the row is a pointer, or has only the header of a hash that may be [small](crate::rows::whole_hash).
     pub(crate) lacks_value: bool,
     /// The time offset for the expiry time in the row.
@@ -70,7 +71,7 @@ impl Change {
         buffer: &mut BytesMut,
         at: Moment,
         offset: TimeOffset,
-        KeyChange { kind, map, key, row }: KeyChange<'_>,
+        KeyChange { kind, lapse, map, key, row }: KeyChange<'_>,
     ) -> Self {
         let row = row.map_or(&[][..], |row| row);
         let map_bytes = map_prefix(map).map(<[u8]>::len).sum::<usize>();
@@ -87,6 +88,7 @@ impl Change {
         Self {
             at,
             kind,
+            lapse,
             lacks_value: false,
             offset,
             map_bytes,
@@ -133,11 +135,11 @@ pub(crate) trait Listener: Send + Sync {
     /// Readers of the map now see the entries up to `index`.
     fn applied_to(&self, index: LogIndex);
 
-    /// Whether it needs the changes of keys, besides messages, and has room for this many bytes of them.
-    fn takes_keys(&self, bytes: usize) -> bool;
+    /// Whether it needs the changed keys of a map, and has room for this many bytes of them.
+    fn takes_keys(&self, map: &MapName, bytes: usize) -> bool;
 
-    /// The next batch lacks changes of keys.
-    fn skip_keys(&self);
+    /// The next batch lacks changed keys of a map.
+    fn skip_keys(&self, map: &MapName);
 }
 
 /// The latest changes, up to a size limit.
@@ -209,17 +211,21 @@ impl ChangeLog {
     }
 
     /// Whether changes of keys that take this much memory can reach anybody. If not, the log would drop them at once.
-    pub(crate) fn has_use_for(&self, bytes: usize) -> bool {
+    /// `map` is theirs, unless listeners do without them.
+    pub(crate) fn has_use_for(&self, bytes: usize, map: Option<&MapName>) -> bool {
         let kept = self.lock();
+        let mut listeners = kept.listeners.iter().filter_map(Weak::upgrade);
         bytes <= kept.bytes_max
-            || kept.listeners.iter().filter_map(Weak::upgrade).any(|listener| listener.takes_keys(bytes))
+            || map.is_some_and(|map| listeners.any(|listener| listener.takes_keys(map, bytes)))
     }
 
     /// Records that the changes of an entry are incomplete. Earlier watchers then receive all records again.
-    pub(crate) fn skip(&self, index: LogIndex) {
+    pub(crate) fn skip(&self, index: LogIndex, map: Option<&MapName>) {
         let mut kept = self.lock();
         kept.complete_after = kept.complete_after.max(index);
-        kept.listeners.iter().filter_map(Weak::upgrade).for_each(|listener| listener.skip_keys());
+        if let Some(map) = map {
+            kept.listeners.iter().filter_map(Weak::upgrade).for_each(|listener| listener.skip_keys(map));
+        }
     }
 
     /// Adds the changes of a batch that the engine is about to commit.

@@ -3,17 +3,20 @@
 //! A watcher that misses changes can read the records again, but a message is stored nowhere. So a feed keeps the
 //! batches that it needs until they are read, even if the change log has dropped them.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raftmap_raft::LogIndex;
 
 use super::changed_keys::ChangedKeys;
 use super::changes::{Batch, Change, Listener};
-use super::page::{Draft, MapChange};
+use super::page::{ChangeCause, MapChange, map_change};
+use crate::format::DecodeError;
 use crate::internal::EVENTS_KEY;
-use crate::model::key_change::ChangeKind;
+use crate::model::key_change::{ChangeKind, Lapse};
 use crate::model::map_name::MapName;
+use crate::model::record::Record;
 
 /// How many changes one read looks at.
 const STEP_CHANGES: usize = 256;
@@ -26,8 +29,8 @@ pub enum Fed {
     Changes(Vec<(MapName, MapChange)>),
     /// Some changes are lost.
     Gap,
-    /// Some changes of keys are lost, but no message.
-    GapInKeys,
+    /// Some changed keys of this map are lost, but no message.
+    GapInKeys(MapName),
 }
 
 /// The messages of the default map, and the changed keys of some maps. It leaves out the keys that an entry has set or
@@ -47,18 +50,19 @@ struct Queue {
     bytes: usize,
     /// How many changes of the first batch were read.
     read: usize,
-    /// The last entry that was read, and whether it has events.
-    last_entry: (LogIndex, bool),
+    entry: EntryReader,
     applied: LogIndex,
     has_gap: bool,
-    has_gap_in_keys: bool,
+    gaps_in_keys: BTreeSet<MapName>,
 }
 
 /// The map of a change, if the feed returns it.
 fn wanted_in(change: &Change, maps: &[MapName]) -> Option<MapName> {
     let has = |map: &MapName| change.key_in(map).is_some();
     match change.kind {
-        ChangeKind::Published => Some(MapName::default()).filter(has),
+        ChangeKind::Published => Some(MapName::default())
+            .filter(has)
+            .or_else(|| maps.iter().find(|map| change.key_in(map) == Some(EVENTS_KEY)).cloned()),
         ChangeKind::Set | ChangeKind::Deleted | ChangeKind::Expired => {
             maps.iter().find(|map| has(map)).cloned()
         }
@@ -71,7 +75,50 @@ fn has_events(batch: &[Change], index: LogIndex) -> bool {
     let end = batch.partition_point(|change| change.at.index <= index);
     let is_message = |change: &&Change| change.at.index == index && change.kind == ChangeKind::Published;
     let mut messages = batch[..end].iter().rev().take_while(is_message);
-    messages.any(|message| message.key_in(&MapName::default()) == Some(EVENTS_KEY))
+    messages.any(|message| message.parts().0 == EVENTS_KEY)
+}
+
+/// What a reader knows about the entry that it has reached.
+#[derive(Default)]
+struct EntryReader {
+    index: LogIndex,
+    has_events: bool,
+    /// The expiries that follow its messages.
+    lapsed: Vec<(MapName, MapChange)>,
+}
+
+impl EntryReader {
+    fn read(
+        &mut self,
+        batch: &[Change],
+        step: Range<usize>,
+        maps: &[MapName],
+    ) -> Result<Vec<(MapName, MapChange)>, DecodeError> {
+        let (mut all, is_last) = (Vec::new(), step.end == batch.len());
+        for change in &batch[step] {
+            let Some(map) = wanted_in(change, maps) else { continue };
+            if self.index != change.at.index {
+                all.append(&mut self.lapsed);
+                (self.index, self.has_events) = (change.at.index, has_events(batch, change.at.index));
+            }
+            let expired = || {
+                let record = Record { key: change.parts().0, ..Record::default() };
+                (map.clone(), MapChange { revision: change.at.index, cause: ChangeCause::Expired, record })
+            };
+            match change.lapse {
+                Some(Lapse::Before) => all.push(expired()),
+                Some(Lapse::After) if self.has_events => self.lapsed.push(expired()),
+                _ => {}
+            }
+            if !self.has_events || !matches!(change.kind, ChangeKind::Set | ChangeKind::Deleted) {
+                all.push((map, map_change(change, false)?.0));
+            }
+        }
+        if is_last {
+            all.append(&mut self.lapsed);
+        }
+        Ok(all)
+    }
 }
 
 impl Feed {
@@ -98,15 +145,15 @@ impl Feed {
         if std::mem::take(&mut queue.has_gap) {
             return Some(Fed::Gap);
         }
-        if std::mem::take(&mut queue.has_gap_in_keys) {
-            return Some(Fed::GapInKeys);
+        if let Some(map) = queue.gaps_in_keys.pop_first() {
+            return Some(Fed::GapInKeys(map));
         }
         let (batch, bytes) = queue.batches.front()?.clone();
         if batch.last()?.at.index > queue.applied {
             return None;
         }
         let step = queue.read..batch.len().min(queue.read + STEP_CHANGES);
-        let (maps, mut entry) = (Arc::clone(&queue.maps), queue.last_entry);
+        let (maps, mut entry) = (Arc::clone(&queue.maps), std::mem::take(&mut queue.entry));
         queue.read = step.end;
         if step.end == batch.len() {
             queue.batches.pop_front();
@@ -114,24 +161,9 @@ impl Feed {
             queue.read = 0;
         }
         drop(queue);
-        let (mut page, mut of_changes) = (Draft::new(false, u64::MAX), Vec::new());
-        for change in &batch[step] {
-            let Some(map) = wanted_in(change, &maps) else { continue };
-            if matches!(change.kind, ChangeKind::Set | ChangeKind::Deleted) {
-                if entry.0 != change.at.index {
-                    entry = (change.at.index, has_events(&batch, change.at.index));
-                }
-                if entry.1 {
-                    continue;
-                }
-            }
-            if page.push_change(change).is_err() {
-                return Some(Fed::Gap);
-            }
-            of_changes.push(map);
-        }
-        self.queue().last_entry = entry;
-        Some(Fed::Changes(of_changes.into_iter().zip(page.changes).collect()))
+        let changes = entry.read(&batch, step, &maps);
+        self.queue().entry = entry;
+        Some(changes.map_or(Fed::Gap, Fed::Changes))
     }
 }
 
@@ -151,18 +183,20 @@ impl Listener for Feed {
     fn applied_to(&self, index: LogIndex) {
         let mut queue = self.queue();
         queue.applied = index;
-        if queue.has_gap || queue.has_gap_in_keys || !queue.batches.is_empty() {
+        if queue.has_gap || !queue.gaps_in_keys.is_empty() || !queue.batches.is_empty() {
             (self.wake)();
         }
     }
 
-    fn takes_keys(&self, bytes: usize) -> bool {
-        !self.queue().maps.is_empty() && bytes <= self.bytes_max
+    fn takes_keys(&self, map: &MapName, bytes: usize) -> bool {
+        self.queue().maps.contains(map) && bytes <= self.bytes_max
     }
 
-    fn skip_keys(&self) {
+    fn skip_keys(&self, map: &MapName) {
         let mut queue = self.queue();
-        queue.has_gap_in_keys |= !queue.maps.is_empty();
+        if queue.maps.contains(map) {
+            queue.gaps_in_keys.insert(map.clone());
+        }
     }
 }
 
@@ -183,7 +217,8 @@ mod tests {
     fn entry(index: u64, messages: usize) -> Vec<Change> {
         let (mut buffer, map) = (BytesMut::new(), MapName::default());
         let kinds = [vec![ChangeKind::Deleted; 1000], vec![ChangeKind::Published; messages]].concat();
-        let changes = kinds.into_iter().map(|kind| KeyChange { kind, map: &map, key: b"k", row: None });
+        let changes =
+            kinds.into_iter().map(|kind| KeyChange { kind, lapse: None, map: &map, key: b"k", row: None });
         changes.map(|change| Change::new(&mut buffer, at(index), TimeOffset::default(), change)).collect()
     }
 
@@ -191,7 +226,7 @@ mod tests {
     fn take_all(feed: &Feed) -> Vec<u64> {
         let revisions = |fed| match fed {
             Fed::Changes(changes) => changes.iter().map(|(_, change)| change.revision.0).collect(),
-            Fed::Gap | Fed::GapInKeys => vec![0],
+            Fed::Gap | Fed::GapInKeys(_) => vec![0],
         };
         std::iter::from_fn(|| feed.take()).flat_map(revisions).collect()
     }

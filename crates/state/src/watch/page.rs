@@ -95,7 +95,7 @@ impl Draft {
     pub(crate) fn push_change(&mut self, change: &Change) -> Result<bool, DecodeError> {
         let expired_ms = change.at.expired_ms;
         let lacks_value = change.lacks_value && !self.keys_only;
-        let (change, cut_bytes) = self.map_change(change)?;
+        let (change, cut_bytes) = map_change(change, self.keys_only)?;
         let unread_bytes = if lacks_value { cut_bytes.unwrap_or(SMALL_BYTES_MAX) } else { 0 };
         let bytes = result_bytes(Some(&change.record)) + unread_bytes as u64;
         if bytes > self.bytes_left() && !self.changes.is_empty() {
@@ -108,29 +108,6 @@ impl Draft {
         Ok(true)
     }
 
-    /// Also returns the size of a value that is in a file.
-    fn map_change(&self, change: &Change) -> Result<(MapChange, Option<usize>), DecodeError> {
-        let (revision, (key, row), mut cut_bytes) = (change.at.index, change.parts(), None);
-        let (cause, record) = match change.kind {
-            ChangeKind::Deleted | ChangeKind::MapDropped => {
-                (ChangeCause::Deleted, Record { key, ..Record::default() })
-            }
-            ChangeKind::Expired => (ChangeCause::Expired, Record { key, ..Record::default() }),
-            ChangeKind::Set => {
-                let head = Head::decode(row)?;
-                cut_bytes = head.is_cut().then(|| head.value_bytes());
-                let row = if self.keys_only { head.without_value() } else { head.start };
-                let cause = if row.revision == revision { ChangeCause::Put } else { ChangeCause::Extended };
-                (cause, row.into_record(key, change.offset))
-            }
-            ChangeKind::Published => {
-                let value = if self.keys_only { Bytes::new() } else { row };
-                (ChangeCause::Published, Record { key, value, revision, expires_at_ms: None })
-            }
-        };
-        Ok((MapChange { revision, cause, record }, cut_bytes))
-    }
-
     /// Adds current records of the map.
     pub(crate) fn push_records(&mut self, records: Vec<Record>) {
         for record in records {
@@ -138,4 +115,30 @@ impl Draft {
             self.changes.push(MapChange { revision: record.revision, cause: ChangeCause::Put, record });
         }
     }
+}
+
+/// Also returns the size of a value that is in a file.
+pub(super) fn map_change(
+    change: &Change,
+    keys_only: bool,
+) -> Result<(MapChange, Option<usize>), DecodeError> {
+    let (revision, (key, row), mut cut_bytes) = (change.at.index, change.parts(), None);
+    let (cause, record) = match change.kind {
+        ChangeKind::Deleted | ChangeKind::MapDropped => {
+            (ChangeCause::Deleted, Record { key, ..Record::default() })
+        }
+        ChangeKind::Expired => (ChangeCause::Expired, Record { key, ..Record::default() }),
+        ChangeKind::Set => {
+            let head = Head::decode(row)?;
+            cut_bytes = head.is_cut().then(|| head.value_bytes());
+            let row = if keys_only { head.without_value() } else { head.start };
+            let cause = if row.revision == revision { ChangeCause::Put } else { ChangeCause::Extended };
+            (cause, row.into_record(key, change.offset))
+        }
+        ChangeKind::Published => {
+            let value = if keys_only { Bytes::new() } else { row };
+            (ChangeCause::Published, Record { key, value, revision, expires_at_ms: None })
+        }
+    };
+    Ok((MapChange { revision, cause, record }, cut_bytes))
 }

@@ -222,7 +222,7 @@ fn a_write_beyond_the_change_log_resets_watchers_but_reaches_feeds() {
         let (reader, mut watcher) = (server.machine.reader(), Watcher::new(Watch::default()).unwrap());
         while watcher.next(&reader, u64::MAX).unwrap().is_some() {}
         let feed = Feed::start(&reader.changed_keys(), feed_bytes, Box::new(|| ()));
-        feed.set_with_keys(with_keys);
+        feed.set_maps(with_keys.then(MapName::default).into_iter().collect());
         stage(&mut server, &parts);
         server.run(&timeless(commit.clone())).unwrap();
 
@@ -232,9 +232,9 @@ fn a_write_beyond_the_change_log_resets_watchers_but_reaches_feeds() {
         let fed = match feed.take().unwrap() {
             Fed::Changes(fed) => Some(fed.len()),
             Fed::Gap => panic!("a message is lost"),
-            Fed::GapInKeys => {
+            Fed::GapInKeys(_) => {
                 let Some(Fed::Changes(rest)) = feed.take() else { panic!("the message is lost") };
-                assert_eq!(rest.last().unwrap().record.value, "done");
+                assert_eq!(rest.last().unwrap().1.record.value, "done");
                 None
             }
         };

@@ -278,9 +278,12 @@ impl<E: Engine> MapStep<'_, '_, E> {
         Ok(())
     }
 
-    /// Updates what else belongs to a key.
+    /// Updates what else belongs to a key, right after its row was set.
     fn replaced(&mut self, key: &Bytes, old: Option<&Head>, row: &MapRow) {
         let old = old.map(|old| &old.start);
+        if old.is_some_and(|old| !old.is_live(self.expiry)) {
+            self.overlay.note_expired();
+        }
         self.tracker.note(self.name, key, self.index);
         self.move_deadline(key, old.and_then(|old| old.deadline_ms), row.deadline_ms);
         self.overlay.drop_elements(old.and_then(|old| old.elements).filter(|id| row.elements != Some(*id)));
