@@ -227,7 +227,9 @@ impl RedisPort {
             port.run_while_open(relay::link_servers(mesh, Arc::clone(&server), node.clone()));
             port.run_while_open(run::upkeep::run_timers(runner));
             let server = Arc::clone(&server);
-            port.run_while_open(async move { server.broker.run().await });
+            port.run_while_open(async move {
+                tokio::join!(server.broker.run(), server.follow_settings());
+            });
         }
         port.run_while_open(async move {
             let cluster = &server.cluster;

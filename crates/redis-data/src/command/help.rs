@@ -15,7 +15,7 @@ const SUBCOMMANDS: [(&str, &str); 11] = [
     ),
     ("cluster", "INFO; KEYSLOT key; MYID; NODES; SHARDS; SLOTS"),
     ("command", "COUNT; DOCS; INFO [name ...]; LIST"),
-    ("config", "GET pattern ...; SET maxmemory bytes; RESETSTAT"),
+    ("config", "GET pattern ...; SET maxmemory|notify-keyspace-events value ...; RESETSTAT"),
     ("function", "FLUSH [ASYNC|SYNC]"),
     ("memory", "USAGE key [SAMPLES count]"),
     (

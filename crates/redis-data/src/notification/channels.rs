@@ -38,7 +38,8 @@ impl DatabaseSet {
 
     /// The databases whose notifications can match a topic.
     pub fn of_topic(topic: &Topic) -> Self {
-        let (literal, covers): (_, fn(&[u8], &[u8]) -> bool) = match topic.kind {
+        type Covers = fn(&[u8], &[u8]) -> bool;
+        let (literal, covers): (_, Covers) = match topic.kind {
             TopicKind::Channel => (&topic.name[..], <[u8]>::starts_with),
             TopicKind::Pattern => (prefix(&topic.name), matches_a_text_from),
             TopicKind::Shard => return Self::default(),

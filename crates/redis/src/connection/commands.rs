@@ -59,18 +59,7 @@ impl Connection<'_> {
                 self.cluster(&words)
             }
             ConnectionCommand::Command => server::command(&words),
-            // These apply to all clients, so they require permission to write all keys.
-            ConnectionCommand::Config
-                if (is(&words[0], "SET") || is(&words[0], "RESETSTAT"))
-                    && !rights.write().cover(b"", b"") =>
-            {
-                Err(NO_PERMISSION)
-            }
-            ConnectionCommand::Config if words.len() == 1 && is(&words[0], "RESETSTAT") => {
-                self.shared.server.stats.reset();
-                Ok(OK)
-            }
-            ConnectionCommand::Config => self.shared.server.config(&words),
+            ConnectionCommand::Config => Box::pin(self.config(&words, &rights)).await?,
             ConnectionCommand::Info => {
                 Ok(info::info(&self.shared.server, &self.shared.databases, &self.route, &words).await)
             }

@@ -3,6 +3,7 @@
 mod blocking;
 mod client;
 mod commands;
+mod config;
 mod deliveries;
 mod dispatch;
 mod gets;

@@ -160,7 +160,7 @@ impl Connection<'_> {
             info!(address = %self.address, "closing a Redis connection: it has missed messages, because it or this server was too slow");
             return Ok(false);
         }
-        let (rights, mut bytes) = (self.accepted.rights().ok(), 0);
+        let (rights, mut bytes, mut permitted) = (self.accepted.rights().ok(), 0, None);
         while bytes < SEND_BYTES
             && let Some(message) = self.messages.pop()
         {
@@ -169,7 +169,10 @@ impl Connection<'_> {
             if !self.topics.names(message.topic.kind).contains(&message.topic.name) {
                 continue;
             }
-            let Some(rights) = rights.as_ref().filter(|rights| self.may_subscribe(rights, &message.topic))
+            // The check of a topic for notifications goes through all databases, so a burst needs only one.
+            let is_checked = permitted.replace(message.topic.clone()).is_some_and(|it| it == message.topic);
+            let Some(rights) =
+                rights.as_ref().filter(|rights| is_checked || self.may_subscribe(rights, &message.topic))
             else {
                 info!(address = %self.address, "closing a Redis connection: its user may not read what it is subscribed to");
                 return Ok(false);

@@ -193,7 +193,11 @@ impl<'a> Connection<'a> {
                     *timeout_ms = Bytes::from_static(b"1");
                 }
                 let outcome =
-                    self.run_connection_command(connection_command, words, Arc::clone(&rights)).await?;
+                    match self.run_connection_command(connection_command, words, Arc::clone(&rights)).await {
+                        // The transaction has committed, so its client must not be told that nothing was applied.
+                        Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) => Err(refusal),
+                        result => result?,
+                    };
                 all.push(outcome.unwrap_or_else(|refusal| Reply::Error(refusal.0)));
             }
             all.extend(replies.next());

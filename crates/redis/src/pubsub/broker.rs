@@ -175,7 +175,6 @@ impl Broker {
     async fn follow_records(&self, recorded: &Recorded) {
         loop {
             sleep(RECORDS_INTERVAL).await;
-            self.follow_setting();
             let databases = self.subscribers().databases(self.setting());
             recorded.correct_own(databases).await;
         }

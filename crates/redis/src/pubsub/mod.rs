@@ -28,4 +28,5 @@ pub(crate) use raftmap_redis_data::topic::{Topic, TopicKind};
 pub(crate) use self::broker::Broker;
 pub(crate) use self::counts::Counts;
 pub(crate) use self::queue::{Message, Queue};
+pub(crate) use self::recorded::store_flags;
 pub(crate) use self::report::{Numbers, report};

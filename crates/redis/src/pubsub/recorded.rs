@@ -25,6 +25,13 @@ fn decode_bits(value: &Bytes) -> Option<u16> {
     value.first_chunk().copied().map(u16::from_le_bytes)
 }
 
+/// Adds `notify-keyspace-events` to a change of settings, unless it has this value.
+pub(crate) fn store_flags(records: &Records, flags: Flags, change: &mut RecordsChange) {
+    if records.get(FLAGS_KEY).and_then(decode_bits) != Some(flags.0) {
+        change.set(FLAGS_KEY, flags.0.to_le_bytes().to_vec());
+    }
+}
+
 /// The records at one revision, decoded.
 #[derive(Default)]
 pub(super) struct View {

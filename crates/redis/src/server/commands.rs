@@ -1,94 +1,9 @@
-//! `CONFIG`, `COMMAND` and `PING`.
-
-use std::sync::atomic::Ordering;
+//! `COMMAND` and `PING`.
 
 use bytes::Bytes;
 use raftmap_redis_data::command::{COMMANDS, Command, Outcome, is, wrong_number};
-use raftmap_redis_data::glob::matches;
-use raftmap_redis_data::refusal::{Refusal, SYNTAX};
-use raftmap_redis_data::reply::{OK, Reply};
-
-use super::Server;
-
-/// The settings that `CONFIG GET` returns in addition to `maxmemory`. They cannot be changed.
-const SETTINGS: [(&str, &str); 7] = [
-    ("appendfsync", "always"),
-    ("appendonly", "yes"),
-    ("databases", "16"),
-    ("maxmemory-policy", "noeviction"),
-    ("notify-keyspace-events", "g$xKE"),
-    ("save", ""),
-    ("timeout", "0"),
-];
-
-fn is_current_setting(pair: &[Bytes]) -> bool {
-    let [name, value] = pair else { return false };
-    SETTINGS.iter().any(|(set, to)| is(name, set) && value.eq_ignore_ascii_case(to.as_bytes()))
-}
-
-/// Parses a memory size with an optional unit.
-fn bytes(text: &[u8]) -> Option<u64> {
-    let text = std::str::from_utf8(text).ok()?.to_ascii_lowercase();
-    let digits = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
-    let unit: u64 = match &text[digits.len()..] {
-        "" | "b" => 1,
-        "k" => 1000,
-        "kb" => 1 << 10,
-        "m" => 1_000_000,
-        "mb" => 1 << 20,
-        "g" => 1_000_000_000,
-        "gb" => 1 << 30,
-        _ => return None,
-    };
-    digits.parse::<u64>().ok()?.checked_mul(unit)
-}
-
-impl Server {
-    /// Rejects a command that needs memory if the limit is exceeded.
-    pub(crate) fn check_memory(&self) -> Result<(), Refusal> {
-        let limit = self.maxmemory.load(Ordering::Relaxed);
-        if limit == 0 || raftmap::observe::memory_bytes().is_none_or(|bytes| bytes <= limit) {
-            return Ok(());
-        }
-        Err(Refusal("OOM command not allowed when used memory > 'maxmemory'.".into()))
-    }
-
-    pub(crate) fn config(&self, words: &[Bytes]) -> Outcome {
-        match words {
-            [set, name, value] if is(set, "SET") && is(name, "maxmemory") => {
-                let reason = "ERR CONFIG SET failed (possibly related to argument 'maxmemory') - argument must be a \
-                              memory value";
-                let limit = bytes(value).ok_or(Refusal(reason.into()))?;
-                self.maxmemory.store(limit, Ordering::Relaxed);
-                Ok(OK)
-            }
-            _ => config(words, self.maxmemory.load(Ordering::Relaxed)),
-        }
-    }
-}
-
-fn config(words: &[Bytes], maxmemory: u64) -> Outcome {
-    match words {
-        [get, patterns @ ..] if is(get, "GET") && !patterns.is_empty() => {
-            let is_requested = |name: &str| {
-                let matches = |pattern: &Bytes| matches(&pattern.to_ascii_lowercase(), name.as_bytes());
-                patterns.iter().any(matches)
-            };
-            let settings = SETTINGS.into_iter().map(|(name, value)| (name, value.to_owned()));
-            let all = settings.chain([("maxmemory", maxmemory.to_string())]);
-            let requested = all.filter(|(name, _)| is_requested(name));
-            Ok(Reply::Map(requested.map(|(name, value)| (Reply::text(name), Reply::text(value))).collect()))
-        }
-        // Libraries set this at their start, and fail if it is refused. The notifications that exist are always on.
-        [set, name, _] if is(set, "SET") && is(name, "notify-keyspace-events") => Ok(OK),
-        [set, pairs @ ..]
-            if is(set, "SET") && !pairs.is_empty() && pairs.chunks(2).all(is_current_setting) =>
-        {
-            Ok(OK)
-        }
-        _ => Err(Refusal("ERR settings are those of `raftmap serve`: CONFIG cannot change them".into())),
-    }
-}
+use raftmap_redis_data::refusal::SYNTAX;
+use raftmap_redis_data::reply::Reply;
 
 pub(crate) fn command(words: &[Bytes]) -> Outcome {
     let all = || COMMANDS.iter();

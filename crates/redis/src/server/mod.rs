@@ -2,7 +2,7 @@
 //!
 //! | module | task |
 //! |---|---|
-//! | `commands`, `info` | commands about the server |
+//! | `commands`, `config`, `info` | commands about the server |
 //! | `clients`, `stats`, `key_count` | the connected clients, and what the server has counted |
 //! | `clock`, `scripts` | cluster time, and the scripts that all servers know |
 //! | `cluster` | whether this server can serve requests, and which server is the primary |
@@ -12,6 +12,7 @@ pub(crate) mod clients;
 mod clock;
 pub(crate) mod cluster;
 mod commands;
+mod config;
 pub(crate) mod info;
 mod key_count;
 mod primary_names;
@@ -34,6 +35,7 @@ use self::clients::Clients;
 use self::clock::Clock;
 use self::cluster::Cluster;
 pub(crate) use self::commands::{command, ping};
+pub(crate) use self::config::NewSettings;
 use self::key_count::KeyCount;
 use self::scripts::Scripts;
 use self::stats::Stats;

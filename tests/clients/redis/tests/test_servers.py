@@ -178,8 +178,9 @@ def test_statistics_can_be_reset(shared: Redis) -> None:
 
 
 def test_the_notifications_that_are_on_are_reported(shared: Redis) -> None:
-    assert shared.config_set("notify-keyspace-events", "Egx")
     assert shared.config_get("notify-keyspace-events") == {"notify-keyspace-events": "g$xKE"}
+    assert shared.config_set("notify-keyspace-events", "Egx")
+    assert shared.config_get("notify-keyspace-events") == {"notify-keyspace-events": "gxE"}
 
 
 @pytest.mark.parametrize("reason", ["NotOwner of this lock", "NOT_FREE the lock is taken"])

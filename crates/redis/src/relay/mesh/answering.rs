@@ -7,6 +7,7 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 use super::messages::{Answer, Request, SILENCE_MAX};
+use super::outgoing::ANSWER_TIMEOUT;
 use super::servers::Mesh;
 use crate::pubsub::{Counts, Topic};
 use crate::relay::transport::{Inbox, Outbox};
@@ -93,6 +94,11 @@ async fn answer_requests(
             Request::CountCopies(index) => {
                 let counted = this.cluster.count_copies(index).await;
                 counted.map_or(Answer::Done, |(index, count)| Answer::Copies(index, count))
+            }
+            Request::LoadSettings(revision) => {
+                // A server that lags for longer finds the settings when it has caught up.
+                drop(timeout(ANSWER_TIMEOUT, this.catch_up_with_settings(Some(revision))).await);
+                Answer::Done
             }
         };
         outbox.send(answer.encode());

@@ -1,4 +1,4 @@
-//! The messages between two Redis ports. They need feature level 15, those about scripts and copies level 19.
+//! The messages between two Redis ports. They need feature level 15, those about scripts, copies and settings level 19.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,6 +33,7 @@ const COUNT_COPIES: u8 = 43;
 const SCRIPTS: u8 = 44;
 const COPIES: u8 = 45;
 const STAMP: u8 = 46;
+const LOAD_SETTINGS: u8 = 47;
 
 #[derive(Debug)]
 pub(super) enum Request {
@@ -53,6 +54,8 @@ pub(super) enum Request {
     GetStamp,
     /// Asks the leader how many servers have its log up to an index, by default the commit index.
     CountCopies(Option<LogIndex>),
+    /// Asks to put the settings of a revision into effect.
+    LoadSettings(LogIndex),
 }
 
 impl Request {
@@ -87,6 +90,10 @@ impl Request {
                 out.put_u8(COUNT_COPIES);
                 out.put_u64_le(index.map_or(0, |index| index.0));
             }
+            Self::LoadSettings(revision) => {
+                out.put_u8(LOAD_SETTINGS);
+                out.put_u64_le(revision.0);
+            }
         }
         out
     }
@@ -104,6 +111,7 @@ impl Request {
             COUNT_COPIES => {
                 Self::CountCopies(Some(LogIndex(take_u64(&mut rest)?)).filter(|index| index.0 > 0))
             }
+            LOAD_SETTINGS => Self::LoadSettings(LogIndex(take_u64(&mut rest)?)),
             _ => return None,
         };
         rest.is_empty().then_some(request)
@@ -221,6 +229,7 @@ mod tests {
         assert_encoding(&scripts, b"\x28\x08\0\0\0\0\0\0\0\x01\0\0\0\x09\0\0\0\0\0\0\0\x01\x01\0\0\0a");
         assert_encoding(&Request::FindScripts(vec!["a".into()]), &[41, 1, 0, 0, 0, 1, 0, 0, 0, b'a']);
         assert_encoding(&Request::GetStamp, &[42]);
+        assert_encoding(&Request::LoadSettings(LogIndex(7)), &[47, 7, 0, 0, 0, 0, 0, 0, 0]);
         assert_encoding(&Request::CountCopies(Some(LogIndex(7))), &[43, 7, 0, 0, 0, 0, 0, 0, 0]);
     }
 }

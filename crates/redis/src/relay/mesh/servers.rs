@@ -5,6 +5,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raftmap::node::NodeId;
+use raftmap_raft::LogIndex;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -96,6 +97,11 @@ impl Mesh {
         let mut links = self.links();
         let prompt = links.values_mut().filter(|link| !link.is_late());
         Answers(prompt.filter_map(|link| link.send(request.encode())).collect())
+    }
+
+    /// Waits until the other servers use the settings of a revision, or are late.
+    pub(crate) async fn announce_settings(&self, revision: LogIndex) {
+        self.ask(&Request::LoadSettings(revision)).wait().await;
     }
 
     /// The lines of `CLIENT LIST` from the other servers. The options must be valid.
