@@ -1,7 +1,7 @@
 //! What a command is: its properties, and how it runs.
 
 use bytes::Bytes;
-use raftmap_state::LEVEL_OF_LARGE_WRITES;
+use raftmap_state::{LEVEL_OF_LARGE_WRITES, LEVEL_OF_TURNS};
 
 use super::connection::ConnectionCommand;
 use super::key_positions::Keys;
@@ -14,9 +14,6 @@ use crate::reply::Reply;
 
 /// A command with more arguments claims memory before it runs.
 const FEW_WORDS_MAX: usize = 1000;
-
-/// The feature level of the first release with `DUMP` and `RESTORE`.
-const LEVEL_OF_DUMPS: u8 = 19;
 
 /// The result of a command.
 pub type Outcome = Result<Reply, Refusal>;
@@ -51,7 +48,7 @@ impl Command {
             "bitcount" | "bitop" | "bitpos" | "pfadd" | "pfcount" | "pfmerge" | "spublish" => {
                 Some(LEVEL_OF_LARGE_WRITES)
             }
-            "dump" | "restore" | "restore-asking" => Some(LEVEL_OF_DUMPS),
+            "dump" | "restore" | "restore-asking" => Some(LEVEL_OF_TURNS),
             _ => None,
         }
     }

@@ -1,6 +1,8 @@
 //! `raftmap export --for-redis`, and imports of its files.
 
 use std::fs;
+use std::io::{self, Read};
+use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 
@@ -85,6 +87,29 @@ fn an_operator_gets_all_databases_at_one_revision_while_clients_write() {
             one.run("export --for-redis --out -").err.contains("one after the other")
         });
     });
+}
+
+#[test]
+#[ignore = "needs time: a collection of 300 MiB"]
+fn the_memory_of_an_export_does_not_grow_with_a_collection() {
+    const ITEM_BYTES: usize = 16 << 10;
+    let one = start();
+    let client = &mut redis_client(&one, 0);
+    (0..300).for_each(|_| command("RPUSH jobs").arg(vec![vec![b'x'; ITEM_BYTES]; 64]).exec(client).unwrap());
+    run_all(client, "SELECT 1, SET other 1");
+    for user in ["client", "operator"] {
+        let mut export = one.command(["export", "--for-redis", "--out", "-", "--as", user]);
+        let mut export = export.stdout(Stdio::piped()).spawn().unwrap();
+        let mut file = export.stdout.take().unwrap();
+        // The header is written after all keys have been read.
+        file.read_exact(&mut [0; 9]).unwrap();
+        let status = fs::read_to_string(format!("/proc/{}/status", export.id())).unwrap();
+        let peak = status.split_whitespace().skip_while(|word| *word != "VmHWM:").nth(1);
+        let peak_mib = peak.unwrap().parse::<u64>().unwrap() >> 10;
+        assert!(io::copy(&mut file, &mut io::sink()).unwrap() > 300 << 20);
+        assert!(export.wait().unwrap().success());
+        assert!(peak_mib < 200, "{user}: {peak_mib} MiB");
+    }
 }
 
 #[test]

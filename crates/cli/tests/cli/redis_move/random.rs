@@ -84,7 +84,7 @@ impl Filling {
         for (nth, value) in values.into_iter().enumerate() {
             let (field, time_ms) = ([nth.to_string().into(), self.word(20)].concat(), self.future_ms());
             self.commands.cmd("HSET").arg(key).arg(&field).arg(value);
-            if has_expiry && nth % 3 == 0 {
+            if has_expiry && nth.is_multiple_of(3) {
                 self.commands.cmd("HPEXPIREAT").arg(key).arg(time_ms).arg("FIELDS").arg(1).arg(field);
             }
         }

@@ -104,7 +104,7 @@ impl<W: Write> Writer<W> {
         master_fields().for_each(|field| pack.string(field));
         pack.count(terminator);
         for (id, words) in entries {
-            ensure_intact(!words.is_empty() && words.len() % 2 == 0)?;
+            ensure_intact(!words.is_empty() && words.len().is_multiple_of(2))?;
             let has_same_fields = words.iter().step_by(2).eq(master_fields());
             pack.integer(if has_same_fields { SAME_FIELDS.cast_signed() } else { 0 });
             for (half, base) in split(*id).into_iter().zip(split(*master_id)) {
