@@ -71,7 +71,10 @@ impl<E: Engine> StateMachine<E> {
             (count, bytes) = (count + 1, bytes + changed.bytes());
             match changed.kind {
                 // Messages come last. One with events replaces the keys.
-                ChangeKind::Published => for_listeners = for_listeners.filter(|_| changed.key != EVENTS_KEY),
+                ChangeKind::Published if changed.key == EVENTS_KEY && changed.map.is_default() => {
+                    for_listeners = None
+                }
+                ChangeKind::Published => {}
                 _ => for_listeners = Some(changed.map),
             }
         }

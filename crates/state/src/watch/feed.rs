@@ -60,9 +60,7 @@ struct Queue {
 fn wanted_in(change: &Change, maps: &[MapName]) -> Option<MapName> {
     let has = |map: &MapName| change.key_in(map).is_some();
     match change.kind {
-        ChangeKind::Published => Some(MapName::default())
-            .filter(has)
-            .or_else(|| maps.iter().find(|map| change.key_in(map) == Some(EVENTS_KEY)).cloned()),
+        ChangeKind::Published => Some(MapName::default()).filter(has),
         ChangeKind::Set | ChangeKind::Deleted | ChangeKind::Expired => {
             maps.iter().find(|map| has(map)).cloned()
         }
@@ -75,7 +73,7 @@ fn has_events(batch: &[Change], index: LogIndex) -> bool {
     let end = batch.partition_point(|change| change.at.index <= index);
     let is_message = |change: &&Change| change.at.index == index && change.kind == ChangeKind::Published;
     let mut messages = batch[..end].iter().rev().take_while(is_message);
-    messages.any(|message| message.parts().0 == EVENTS_KEY)
+    messages.any(|message| message.key_in(&MapName::default()) == Some(EVENTS_KEY))
 }
 
 /// What a reader knows about the entry that it has reached.
@@ -229,6 +227,21 @@ mod tests {
             Fed::Gap | Fed::GapInKeys(_) => vec![0],
         };
         std::iter::from_fn(|| feed.take()).flat_map(revisions).collect()
+    }
+
+    #[test]
+    fn only_the_default_map_carries_events() {
+        let (log, map) = (Arc::new(ChangeLog::new(at(0))), MapName::new("redis-1").unwrap());
+        let feed = Feed::start(&ChangedKeys(Arc::clone(&log)), 100, Box::new(|| ()));
+        feed.set_maps([map.clone()].into());
+        let change = |(kind, key)| {
+            let change = KeyChange { kind, lapse: None, map: &map, key, row: None };
+            Change::new(&mut BytesMut::new(), at(1), TimeOffset::default(), change)
+        };
+        log.add([(ChangeKind::Deleted, &b"k"[..]), (ChangeKind::Published, EVENTS_KEY)].map(change).into());
+        log.applied_to(at(1), None);
+        let Some(Fed::Changes(changes)) = feed.take() else { panic!("the deletion is lost") };
+        assert_eq!(Vec::from_iter(changes.iter().map(|(_, change)| change.cause)), [ChangeCause::Deleted]);
     }
 
     #[test]
