@@ -71,9 +71,11 @@ pub(super) fn any_timeless_command(rng: &mut Rng) -> String {
 
 /// A write that reads nothing, as other ports send them. The flags are often absent.
 pub(super) fn any_blind_write(rng: &mut Rng) -> String {
-    match rng.u8(..4) {
-        0 => format!("SET text{} {}", rng.u8(..2), rng.u8(..50)),
-        1 => format!("SET flag{} on PX {}", rng.u8(..2), rng.u8(1..4)),
+    match rng.u8(..25) {
+        // A key expires in each millisecond, for longer than all attempts of a command take.
+        0 => (1..100).map(|nth| format!("SET page-{nth} cached PX {nth}")).collect::<Vec<_>>().join("; "),
+        1..=6 => format!("SET text{} {}", rng.u8(..2), rng.u8(..50)),
+        7..=12 => format!("SET flag{} on PX {}", rng.u8(..2), rng.u8(1..4)),
         _ => format!("SET page{} cached PX {}", rng.u8(..40), rng.u8(1..150)),
     }
 }

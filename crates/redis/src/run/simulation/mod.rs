@@ -200,7 +200,8 @@ impl<'a> World<'a> {
         let txn =
             execute(std::slice::from_ref(&call.unit), self.log.draft(now_ms), attempt, None).txn.unwrap();
         let body = Body::Commit(txn.into_commit(MapName::default()).unwrap().into());
-        let batch = Batch { calls: vec![(call, Some(vec![OK]))], now_ms, ..Batch::default() };
+        let replies = Some(vec![OK; call.unit.tasks.len()]);
+        let batch = Batch { calls: vec![(call, replies)], now_ms, ..Batch::default() };
         self.propose(Proposal::new(Rc::new(batch), body, None, u64::MAX));
     }
 
