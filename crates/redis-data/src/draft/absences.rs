@@ -117,6 +117,11 @@ impl Draft {
         if is_fresh { watched_at.is_none() } else { ranges.is_empty() && watched.is_empty() }
     }
 
+    /// Whether it has listed keys in a cluster that has no condition for that.
+    pub fn has_unchecked_listings(&self) -> bool {
+        !self.absences.ranges.is_empty() && self.source.level() < LEVEL_OF_TURNS
+    }
+
     /// The listed ranges, and the watched keys that are absent.
     pub fn absences(&self) -> Scope {
         let mut scope = self.absences.ranges.clone();

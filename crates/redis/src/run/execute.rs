@@ -261,6 +261,7 @@ impl Execution {
         let (database, keys, overdue) = (draft.database(), reported_keys(&draft), draft.overdue());
         let messages = draft.take_messages();
         let (txn, ranks) = draft.pack();
+        let txn = txn.filter(|_| self.is_fresh || !draft.has_unchecked_listings());
         let to_verify = match txn {
             None if !draft.depends_only_on_states(self.is_fresh) => None,
             None if !self.is_fresh => Some(draft.read_states()),
