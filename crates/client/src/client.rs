@@ -275,7 +275,9 @@ impl Client {
                 if failed.next == Next::NewSession {
                     sessions.forget(&sequence);
                 }
-                if attempts.retry(&failed).await? == Next::NewSession {
+                let next = attempts.retry(&failed).await?;
+                // With its old sequence, a held write would stop the later writes of the session.
+                if next == Next::NewSession || (failed.was_held() && !attempts.history.maybe_applied()) {
                     break;
                 }
                 if let Request::Txn(txn) = request
@@ -309,6 +311,9 @@ fn set_session(request: &mut Request, tag: SessionTag) {
     };
     *session = MessageField::some(tag);
 }
+
+/// A held write is not sent again with less time than this.
+const HELD_MARGIN: Duration = Duration::from_millis(500);
 
 /// The attempts of one call. Each sends the request to one server.
 pub(crate) struct Attempts<'a> {
@@ -387,7 +392,9 @@ impl<'a> Attempts<'a> {
             self.timeouts = Timeouts::new(self.timeouts.call, 2 * self.timeouts.attempt);
         }
         let next_attempt = Instant::now() + self.history.pause(failed, fastrand::f64());
-        if next_attempt >= self.deadline {
+        // An attempt that is still held at the deadline would have an unknown outcome.
+        let margin = if failed.was_held() { HELD_MARGIN.min(self.timeouts.call / 4) } else { Duration::ZERO };
+        if next_attempt + margin >= self.deadline {
             return Err(self.give_up());
         }
         tokio::time::sleep_until(next_attempt).await;

@@ -135,6 +135,11 @@ impl Failed {
         }
     }
 
+    /// Whether a write has waited at the leader for the turn of a transaction, and could not wait any longer.
+    pub(crate) fn was_held(&self) -> bool {
+        self.cause.code == Some(Code::OVERLOADED) && self.cause.field == "turn"
+    }
+
     /// Whether a retry at the same server would fail again. Another one may still work.
     pub(crate) fn is_final(&self) -> bool {
         self.next == Next::End || self.cause.code == Some(Code::UNAUTHENTICATED)
@@ -196,6 +201,11 @@ impl History {
         }
     }
 
+    /// Whether an attempt may have been applied, or may still be.
+    pub(crate) fn maybe_applied(&self) -> bool {
+        self.maybe_applied
+    }
+
     /// Adds an attempt that timed out. The cause of an earlier attempt is kept, because it explains more.
     pub(crate) fn record_timeout(&mut self, failed: &Failed) {
         self.attempts += 1;
@@ -220,7 +230,7 @@ impl History {
     /// grow exponentially up to a maximum, with full jitter: `random` is a random number below 1. Otherwise calls that
     /// failed together would also retry together.
     pub(crate) fn pause(&self, failed: &Failed, random: f64) -> Duration {
-        if self.attempts <= 1 && failed.next != Next::Again {
+        if failed.was_held() || (self.attempts <= 1 && failed.next != Next::Again) {
             return failed.retry_after;
         }
         let doublings = self.attempts.saturating_sub(1).min(16);

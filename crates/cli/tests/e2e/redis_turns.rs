@@ -125,6 +125,17 @@ async fn a_lock_whose_renewal_waits_for_a_turn_does_not_expire() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_lock_is_renewed_while_a_turn_has_its_whole_database() {
+    let world = World::start_with(&ARGUMENTS).await;
+    let (client, leader) = (world.warm_client_among(&world.ids()).await, world.leader().await.unwrap());
+    let _counting = keep_counting(client.clone());
+    let lock = client.lock("lock").ttl(Duration::from_secs(6)).acquire().await.unwrap();
+    let script = format!("redis.call('DBSIZE') {} return redis.call('SET', 'done', 1)", spin(4.5));
+    assert_eq!(soon("the script", start(&world, leader, script, vec!["0".into()])).await.unwrap(), "OK");
+    assert!(!lock.is_lost());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn commands_wait_for_a_long_script_beyond_the_request_timeout() {
     let world = World::start_with(&[&ARGUMENTS[..], &["--request-timeout-ms", "1500"]].concat()).await;
     let leader = world.leader().await.unwrap();
@@ -132,14 +143,19 @@ async fn commands_wait_for_a_long_script_beyond_the_request_timeout() {
     let script = start(&world, leader, script, vec!["1".into(), "busy".into()]);
     let mut clients = tokio::task::JoinSet::new();
     let is_over = tokio_util::sync::CancellationToken::new();
-    for (id, line) in
-        [(leader, "INCR busy"), (leader, "INCR other"), (world.others(&[leader])[0], "LPUSH list 1")]
-    {
+    let follower = world.others(&[leader])[0];
+    for (id, line) in [
+        (leader, "INCR busy"),
+        (leader, "INCR other"),
+        (leader, "FLUSHDB"),
+        (follower, "LPUSH list 1"),
+        (follower, "SET plain 1"),
+    ] {
         let (mut client, is_over) = (Redis::connect(&world, id).await.unwrap(), is_over.clone());
         clients.spawn(async move {
             while !is_over.is_cancelled() {
                 let reply = client.ask(line).await.unwrap();
-                assert!(reply.starts_with(':'), "{line}: {reply}");
+                assert!(reply.starts_with([':', '+']), "{line}: {reply}");
             }
         });
     }

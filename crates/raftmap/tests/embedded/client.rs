@@ -8,7 +8,7 @@ use futures::TryStreamExt;
 use raftmap::api::{Call, Code as ServerCode, WatchInput};
 use raftmap::client::{Client, Code, Error, Expected, Operation, Swap};
 use raftmap::node::NodeId;
-use raftmap::state::{Watch, WatchFrom};
+use raftmap::state::{self, LEVEL, MapName, PackedTxn, Scope, Watch, WatchFrom};
 use raftmap::{Node, ReadAndWrite};
 use raftmap_raft::LogIndex;
 use tempfile::TempDir;
@@ -54,6 +54,41 @@ impl Cluster {
 
 async fn value(client: &Client, key: &'static str) -> Option<Vec<u8>> {
     client.get(key).timeout(LONG).await.unwrap().map(|entry| entry.value.to_vec())
+}
+
+/// A node sends the writes of all its Redis and etcd clients in one session.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_that_waits_for_a_turn_holds_back_no_others() {
+    let cluster = Cluster::start(1).await;
+    let (node, mut scope) = (&cluster.nodes[0], Scope::default());
+    until("turns", async || (node.feature_level() == LEVEL).then_some(())).await;
+    scope.add_keys(&MapName::default(), &["held".into()]);
+    let (turn, _) = node.take_turn(scope, LONG).await.unwrap();
+    let delete = async |key: &'static str, time| {
+        let mut txn = PackedTxn::default();
+        txn.then(&state::Operation::Delete(key.into()));
+        node.commit(&MapName::default(), txn, time).await
+    };
+    let held = async {
+        loop {
+            match delete("held", 10 * LONG).await {
+                Err(failure) if failure.was_held() => {}
+                result => break result.unwrap(),
+            }
+        }
+    };
+    let others = async {
+        let mut last = None;
+        for _ in 0..40 {
+            let results = futures::future::try_join_all((0..64).map(|_| delete("other", LONG))).await;
+            last = results.unwrap().into_iter().max().flatten();
+        }
+        drop(turn);
+        last
+    };
+    let (held, last) = timeout(LONG, futures::future::join(held, others)).await.unwrap();
+    assert!(last.is_some() && held > last);
+    cluster.stop().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

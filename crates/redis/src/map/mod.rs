@@ -246,17 +246,22 @@ impl Map {
 
     /// Removes all keys at once.
     pub(crate) async fn clear(&self) -> Result<(), MapError> {
-        match self.client.clear().await {
-            Ok(cleared) => self.record_write(cleared.revision),
-            // Until all servers of the cluster support named maps, there is only the default one.
-            Err(error) if error.cause().code == Some(Code::UNSUPPORTED) => {
-                if self.name.is_default() {
-                    self.delete_all().await?;
+        loop {
+            match self.client.clear().await {
+                Ok(cleared) => self.record_write(cleared.revision),
+                // Until all servers of the cluster support named maps, there is only the default one.
+                Err(error) if error.cause().code == Some(Code::UNSUPPORTED) => {
+                    if self.name.is_default() {
+                        self.delete_all().await?;
+                    }
                 }
+                Err(error) => match MapError::from(error) {
+                    error if error.was_held() => continue,
+                    error => return Err(error),
+                },
             }
-            Err(error) => return Err(error.into()),
+            return Ok(());
         }
-        Ok(())
     }
 
     /// Deletes all keys in several steps, for clusters that cannot remove them at once.

@@ -21,13 +21,19 @@ mod tests;
 use bytes::Bytes;
 use raftmap_raft::{LogIndex, NodeId};
 use raftmap_state::live::Body;
-use raftmap_state::{Scope, Turn, TurnId, TurnStep, Unwritten, Written};
+use raftmap_state::{Scope, SessionTag, Turn, TurnId, TurnStep, Unwritten, Written};
 
 use self::recent::Recent;
 use self::round::Round;
 
 /// A turn ends if its holder is silent for this long.
 pub const TURN_SILENCE_MS_MAX: u64 = 5000;
+
+/// A write is held only until its session is this far ahead of it. A session stops at 1,024 writes after its oldest
+/// pending one, and a server has one session for many clients. They send the write again, with a new sequence.
+const SEQUENCES_AHEAD_MAX: u64 = 256;
+/// The held writes are searched only at one of so many sequences.
+const SEQUENCES_PER_SEARCH: u64 = 32;
 
 /// A command on its way to the log. `ticket` is whatever the caller needs to propose it.
 #[derive(Debug)]
@@ -51,11 +57,19 @@ impl<T> Proposal<T> {
         if let Body::Commit(commit) = &self.body { commit.turn.as_ref() } else { None }
     }
 
+    fn session(&self) -> Option<SessionTag> {
+        match &self.body {
+            Body::Write(write) => write.session,
+            Body::Commit(commit) => commit.session,
+            _ => None,
+        }
+    }
+
     /// Whether this held command would be held again by a turn that begins now.
     fn is_passed_by(&self, scope: &Scope) -> bool {
         match self.turn() {
             Some(Turn { step: TurnStep::Begin(own), .. }) => own.may_overlap(scope),
-            _ => self.written.as_ref().is_some_and(|written| scope.is_hit_by(written)),
+            _ => self.written.as_ref().is_some_and(|written| scope.holds(written)),
         }
     }
 }
@@ -76,7 +90,7 @@ struct Running {
     peer: Option<NodeId>,
     began_ms: u64,
     heard_ms: u64,
-    /// No later entry writes a key of its scope.
+    /// No later entry has a write that it would hold.
     last_write: LogIndex,
 }
 
@@ -122,6 +136,7 @@ impl<T> Turns<T> {
         let own = proposal.turn().and_then(|turn| self.running.iter().position(|it| it.id == turn.id));
         if !self.running.is_empty() {
             proposal.written.get_or_insert_with(|| Written::by(&proposal.body));
+            proposal.session().into_iter().for_each(|tag| self.make_way_for(tag));
         }
         // The commits of a turn are never held, so turns cannot wait for each other in a circle.
         if own.is_none() && self.must_wait(now_ms, &proposal) {
@@ -138,7 +153,7 @@ impl<T> Turns<T> {
             }
         }
         for running in &mut self.running {
-            if written.as_ref().is_some_and(|written| running.scope.is_hit_by(written)) {
+            if written.as_ref().is_some_and(|written| running.scope.holds(written)) {
                 running.last_write = index;
             }
         }
@@ -155,10 +170,22 @@ impl<T> Turns<T> {
         Ok(Admitted { ticket, body, holds_expiry })
     }
 
+    /// Makes the held writes overdue that would soon stop a session.
+    fn make_way_for(&mut self, tag: SessionTag) {
+        let is_far_behind = |sequence: u64| tag.sequence.saturating_sub(sequence) >= SEQUENCES_AHEAD_MAX;
+        if tag.sequence.is_multiple_of(SEQUENCES_PER_SEARCH) && is_far_behind(tag.acknowledged_below) {
+            let is_in_way = |it: SessionTag| it.session_id == tag.session_id && is_far_behind(it.sequence);
+            self.held
+                .iter_mut()
+                .filter(|held| held.session().is_some_and(is_in_way))
+                .for_each(|held| held.until_ms = 0);
+        }
+    }
+
     fn must_wait(&self, now_ms: u64, proposal: &Proposal<T>) -> bool {
         let mut scopes = self.running.iter().map(|running| &running.scope);
         let Some(Turn { step: TurnStep::Begin(scope), .. }) = proposal.turn() else {
-            return proposal.written.as_ref().is_some_and(|written| scopes.any(|it| it.is_hit_by(written)));
+            return proposal.written.as_ref().is_some_and(|written| scopes.any(|it| it.holds(written)));
         };
         let began_ms = self.running.iter().map(|running| running.began_ms);
         self.round.as_ref().is_some_and(|round| !round.takes_turns(now_ms, began_ms))

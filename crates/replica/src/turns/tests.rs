@@ -1,5 +1,5 @@
 use raftmap_state::live::Command;
-use raftmap_state::{Blocks, KeyRange, MapName, Operation, PackedTxn, StageId};
+use raftmap_state::{Blocks, ExtendEntry, KeyRange, MapName, Operation, PackedTxn, SessionId, StageId};
 
 use super::*;
 
@@ -166,6 +166,38 @@ fn a_command_is_not_held_beyond_its_time() {
     assert!(leader.turns.take_overdue(8999).is_empty() && leader.turns.held_bytes() > 0);
     assert_eq!(leader.turns.take_overdue(9000)[0].ticket, "a");
     assert_eq!(leader.turns.held_bytes(), 0);
+}
+
+#[test]
+fn a_held_write_does_not_stop_its_session() {
+    let mut leader = Leader::new();
+    leader.send("begin", begin(1, keys("a")));
+    let mut send = |name, key, (session, sequence)| {
+        let mut commit = delete(key).into_commit(MapName::default()).unwrap();
+        commit.session = Some(SessionTag { session_id: SessionId(session), sequence, acknowledged_below: 1 });
+        leader.send_body(name, Body::Commit(commit.into()));
+        Vec::from_iter(leader.turns.take_overdue(0).into_iter().map(|it| it.ticket))
+    };
+    let early = [send("old", "a", (1, 1)), send("other", "a", (2, 1)), send("new", "a", (1, 200))];
+    assert!(early.concat().is_empty() && send("near", "b", (1, 256)).is_empty());
+    assert_eq!(send("far", "b", (1, 288)), ["old"]);
+}
+
+#[test]
+fn a_renewal_waits_only_if_its_key_is_named_or_the_turn_is_widened() {
+    let (mut range, mut widened) = (Scope::default(), keys("a"));
+    range.add_range(&MapName::default(), &KeyRange::default());
+    widened.widen();
+    for (scope, expected) in
+        [(range, "begin renew* end*"), (keys("lock"), "begin end* renew*"), (widened, "begin end* renew*")]
+    {
+        let (mut leader, mut renewal) = (Leader::new(), PackedTxn::default());
+        renewal.then(&Operation::Extend(ExtendEntry { key: "lock".into(), ttl_ms: 5.try_into().ok() }));
+        leader.send("begin", begin(1, scope.clone()));
+        leader.send("renew", renewal);
+        leader.send("end", in_turn(if_unwritten(1, scope), 1, TurnStep::End));
+        assert_eq!(leader.log(), expected);
+    }
 }
 
 #[test]

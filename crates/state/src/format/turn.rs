@@ -12,23 +12,37 @@ const BEGIN: u8 = 1;
 const CONTINUE: u8 = 2;
 const END: u8 = 3;
 
+const NO_RANGE: u8 = 0;
+const RANGE: u8 = 1;
+const WIDENED: u8 = 2;
+
 fn put_scope(out: &mut BytesMut, scope: &Scope) {
-    put_list(out, &scope.0, |out, MapScope { map, hashes, range }| {
+    put_list(out, &scope.0, |out, MapScope { map, hashes, range, is_widened }| {
         put_bytes(out, map.as_bytes());
         put_list(out, hashes, |out, hash| out.put_u64_le(*hash));
-        out.put_u8(range.is_some().into());
-        range.iter().flat_map(|range| [&range.start, &range.end]).for_each(|key| put_bytes(out, key));
+        match range {
+            _ if *is_widened => out.put_u8(WIDENED),
+            Some(KeyRange { start, end }) => {
+                out.put_u8(RANGE);
+                put_bytes(out, start);
+                put_bytes(out, end);
+            }
+            None => out.put_u8(NO_RANGE),
+        }
     });
 }
 
 fn decode_scope(decoder: &mut Decoder) -> Result<Scope, DecodeError> {
     let decode_part = |decoder: &mut Decoder| {
         let (map, hashes) = (decode_map(decoder)?, decoder.list("scope", |decoder| decoder.u64_le("scope"))?);
-        let range = match decoder.bool("scope")? {
-            true => Some(KeyRange { start: decoder.bytes("scope")?, end: decoder.bytes("scope")? }),
-            false => None,
+        let kind = decoder.u8("scope")?;
+        let range = match kind {
+            NO_RANGE => None,
+            RANGE => Some(KeyRange { start: decoder.bytes("scope")?, end: decoder.bytes("scope")? }),
+            WIDENED => Some(KeyRange::default()),
+            value => return Err(DecodeError::Unknown { what: "scope", value }),
         };
-        let part = hashes.is_sorted().then_some(MapScope { map, hashes, range });
+        let part = hashes.is_sorted().then_some(MapScope { map, hashes, range, is_widened: kind == WIDENED });
         part.ok_or(DecodeError::Malformed { what: "scope" })
     };
     decoder.list("scope", decode_part).map(Scope)

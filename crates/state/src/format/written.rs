@@ -31,13 +31,24 @@ impl Written {
         Self::Keys(map.clone(), keys.map(|key| (key.clone(), key_hash(map, key))).collect())
     }
 
+    fn by_operations<'a>(map: &MapName, mut operations: impl Iterator<Item = &'a Operation> + Clone) -> Self {
+        let only_extends =
+            |it: &Operation| matches!(it, Operation::Extend(_)) || changed_keys(it).next().is_none();
+        match Self::keys(map, operations.clone().flat_map(changed_keys)) {
+            Self::Keys(map, keys) if !keys.is_empty() && operations.all(only_extends) => {
+                Self::Ttls(map, keys)
+            }
+            written => written,
+        }
+    }
+
     fn by_write(Write { map, request, .. }: &Write) -> Self {
         match request {
             _ if map.is_records() => Self::Nothing,
             WriteRequest::Put(put) => Self::keys(map, put.entries.iter().map(|entry| &entry.key)),
             WriteRequest::Delete(delete) => Self::keys(map, delete.keys.iter()),
             WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
-                Self::keys(map, txn.then.iter().chain(&txn.otherwise).flat_map(changed_keys))
+                Self::by_operations(map, txn.then.iter().chain(&txn.otherwise))
             }
             WriteRequest::DropMap => Self::Map(map.clone()),
             WriteRequest::Versioned(_) => Self::Nothing,
@@ -46,7 +57,7 @@ impl Written {
 
     fn by_commit(commit: &Commit) -> Self {
         match (commit.operations(), &commit.blocks) {
-            (Some(operations), _) => Self::keys(&commit.map, operations.iter().flat_map(changed_keys)),
+            (Some(operations), _) => Self::by_operations(&commit.map, operations.iter()),
             // The commit of a staged `Write` names the default map, whichever map that is for.
             (None, Blocks::Staged { .. }) if !commit.map.is_default() => Self::Map(commit.map.clone()),
             (None, _) => Self::Anything,

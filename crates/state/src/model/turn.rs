@@ -58,6 +58,8 @@ pub(crate) struct MapScope {
     pub(crate) hashes: Vec<u64>,
     /// The smallest range that contains all that were added.
     pub(crate) range: Option<KeyRange>,
+    /// Whether it was [widened](Scope::widen).
+    pub(crate) is_widened: bool,
 }
 
 /// The keys that a command may change.
@@ -67,6 +69,8 @@ pub enum Written {
     Nothing,
     /// These keys of a map, with their hashes.
     Keys(MapName, Vec<(Bytes, u64)>),
+    /// Only the TTLs of these keys.
+    Ttls(MapName, Vec<(Bytes, u64)>),
     /// Any key of a map.
     Map(MapName),
     /// Any key of any map.
@@ -126,7 +130,7 @@ impl Scope {
 
     fn change(&mut self, map: &MapName, change: impl FnOnce(&mut MapScope)) {
         let nth = self.0.iter().position(|part| part.map == *map).unwrap_or_else(|| {
-            self.0.push(MapScope { map: map.clone(), hashes: Vec::new(), range: None });
+            self.0.push(MapScope { map: map.clone(), hashes: Vec::new(), range: None, is_widened: false });
             self.0.len() - 1
         });
         let part = &mut self.0[nth];
@@ -156,18 +160,19 @@ impl Scope {
 
     /// Adds the keys of another scope.
     pub fn add(&mut self, other: &Self) {
-        for MapScope { map, hashes, range } in &other.0 {
+        for MapScope { map, hashes, range, is_widened } in &other.0 {
             self.change(map, |part| {
                 part.add_hashes(hashes.iter().copied());
                 range.iter().for_each(|range| part.add_range(range));
+                part.is_widened |= is_widened;
             });
         }
     }
 
-    /// Adds all keys of the maps of which it has some.
+    /// Adds all keys of the maps of which it has some. A turn then [holds](Self::holds) all their writes.
     pub fn widen(&mut self) {
         for part in &mut self.0 {
-            (part.hashes, part.range) = (Vec::new(), Some(KeyRange::default()));
+            (part.hashes, part.range, part.is_widened) = (Vec::new(), Some(KeyRange::default()), true);
         }
     }
 
@@ -185,13 +190,20 @@ impl Scope {
     pub fn is_hit_by(&self, written: &Written) -> bool {
         match written {
             Written::Nothing => false,
-            Written::Keys(map, keys) => self.of(map).is_some_and(|part| {
+            Written::Keys(map, keys) | Written::Ttls(map, keys) => self.of(map).is_some_and(|part| {
                 let is_in_range = |key: &Bytes| part.range.as_ref().is_some_and(|range| range.contains(key));
                 keys.iter().any(|(key, hash)| part.has_hash(*hash) || is_in_range(key))
             }),
             Written::Map(map) => self.of(map).is_some(),
             Written::Anything => !self.is_empty(),
         }
+    }
+
+    /// Whether a turn holds back a command. A new TTL changes no listing while nothing expires, and the owner of a lock
+    /// gives it up if its renewal is late.
+    pub fn holds(&self, written: &Written) -> bool {
+        let Written::Ttls(map, keys) = written else { return self.is_hit_by(written) };
+        self.of(map).is_some_and(|part| part.is_widened || keys.iter().any(|(_, hash)| part.has_hash(*hash)))
     }
 
     /// About the size of its encoding.
