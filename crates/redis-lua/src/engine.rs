@@ -192,7 +192,7 @@ fn reply_of(lua: &Lua, script: &Function, call: &Call) -> mlua::Result<Reply> {
     let run: Function = lua.named_registry_value("run")?;
     let (is_done, value): (bool, Value) = run.call((script, fastrand::u64(..1 << 48)))?;
     if is_done {
-        return to_reply(&value, 0, &mut 0);
+        return to_reply(&value, host::version(), 0, &mut 0);
     }
     Ok(match &value {
         Value::Table(table) => match table.raw_get::<LuaString>("err") {

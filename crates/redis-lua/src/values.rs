@@ -5,8 +5,8 @@ use mlua::{Lua, Value};
 use raftmap_redis_data::number::format_double;
 use raftmap_redis_data::reply::{Reply, Version};
 
+use super::budget;
 use super::tables::sequence;
-use super::{budget, host};
 
 /// The maximum nesting depth of a reply. It is needed because a table can contain itself.
 const DEPTH_MAX: usize = 100;
@@ -65,7 +65,12 @@ pub(super) fn from_reply(lua: &Lua, reply: &Reply, version: Version) -> mlua::Re
 
 /// Converts a Lua value. Numbers lose their fraction, and a list ends before its first nil. `bytes` counts the total
 /// size, because a table may contain the same table several times.
-pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::Result<Reply> {
+pub(super) fn to_reply(
+    value: &Value,
+    version: Version,
+    depth: usize,
+    bytes: &mut usize,
+) -> mlua::Result<Reply> {
     let reply = match value {
         Value::String(text) => Reply::Bulk(Bytes::copy_from_slice(&text.as_bytes())),
         _ => Reply::Null,
@@ -73,7 +78,7 @@ pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::
     let reply = counted(reply, bytes)?;
     Ok(match value {
         Value::Boolean(true) => Reply::Integer(1),
-        Value::Boolean(false) if host::version() == Version::Three => Reply::Integer(0),
+        Value::Boolean(false) if version == Version::Three => Reply::Integer(0),
         Value::Integer(number) => Reply::Integer(*number),
         #[expect(clippy::cast_possible_truncation, reason = "as Redis does")]
         Value::Number(number) => Reply::Integer(*number as i64),
@@ -89,16 +94,20 @@ pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::
                 return table.raw_get("double").map(Reply::Double);
             }
             if let Some(text) = typed_text(table)? {
-                return to_reply(&text, depth + 1, bytes);
+                return to_reply(&text, version, depth + 1, bytes);
             }
             if let Ok(Some(set)) = table.raw_get::<Option<mlua::Table>>("set") {
-                let members = set.pairs::<Value, Value>().map(|pair| to_reply(&pair?.0, depth + 1, bytes));
+                let members =
+                    set.pairs::<Value, Value>().map(|pair| to_reply(&pair?.0, version, depth + 1, bytes));
                 return members.collect::<mlua::Result<Vec<_>>>().map(Reply::Set);
             }
             if let Ok(Some(map)) = table.raw_get::<Option<mlua::Table>>("map") {
                 let pairs = map.pairs::<Value, Value>().map(|pair| {
                     let (key, value) = pair?;
-                    Ok((to_reply(&key, depth + 1, bytes)?, to_reply(&value, depth + 1, bytes)?))
+                    Ok((
+                        to_reply(&key, version, depth + 1, bytes)?,
+                        to_reply(&value, version, depth + 1, bytes)?,
+                    ))
                 });
                 return pairs.collect::<mlua::Result<Vec<_>>>().map(Reply::Map);
             }
@@ -106,7 +115,7 @@ pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::
             for index in 1.. {
                 match table.raw_get::<Value>(index)? {
                     Value::Nil => break,
-                    value => all.push(to_reply(&value, depth + 1, bytes)?),
+                    value => all.push(to_reply(&value, version, depth + 1, bytes)?),
                 }
             }
             Reply::Array(all)
@@ -141,7 +150,7 @@ mod tests {
     /// Whether the value fits into the last 4 KiB of a reply of this size.
     fn fits(value: &Value, reply_mib: usize, write_mib: usize) -> bool {
         let _budget = budget::begin(&Limits { write_bytes_max: write_mib << 20, ..Limits::default() });
-        to_reply(value, 0, &mut ((reply_mib << 20) - 4096)).is_ok()
+        to_reply(value, Version::Two, 0, &mut ((reply_mib << 20) - 4096)).is_ok()
     }
 
     #[test]

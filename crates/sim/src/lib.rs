@@ -54,6 +54,7 @@ mod time;
 mod times;
 mod trace;
 mod transfer;
+mod turn_model;
 mod turns;
 mod twins;
 mod versioned;

@@ -1,114 +1,20 @@
 //! Transactions that take turns on the keys of the other clients, and ask the leader whether these are unwritten.
 //!
-//! The commits change nothing, so the other checks show that held writes are neither lost nor applied twice. This one
-//! shows that no leader confirms a key that has changed. Some turns are abandoned.
+//! The commits change nothing, so the other checks show that held writes are neither lost nor applied twice. Some turns
+//! are abandoned.
 
-use std::collections::BTreeMap;
-
-use bytes::Bytes;
-use fastrand::Rng;
-use raftmap_raft::{Ctx, Entry, GroupId, LogIndex, NodeId, Payload};
-use raftmap_replica::{Failure, RequestKind};
-use raftmap_state::live::{Body, Command};
-use raftmap_state::{
-    Answer, Blocks, Condition, Expected, Get, KeyRange, LEVEL_OF_TURNS, MapName, MemoryEngine, PackedTxn,
-    Record, Scope, StateMachine, Turn, TurnId, TurnStep, Unwritten,
-};
+use raftmap_raft::{Ctx, NodeId};
+use raftmap_replica::Failure;
+use raftmap_state::{Answer, LEVEL_OF_TURNS, PackedTxn, Turn, TurnId, TurnStep};
 
 use crate::events::SimEvent;
-use crate::oracle::{Checked, Violation, broken};
+use crate::oracle::Checked;
 use crate::plan::Spread;
 use crate::time::Time;
+use crate::turn_model::{Taker, request};
 use crate::world::World;
 
 const INTERVAL: Spread = Spread(Time::ms(2), Time::ms(200));
-const KEYS: [&str; 2] = ["k00", "k01"];
-
-pub(crate) struct TurnTakers {
-    rng: Rng,
-    /// The requests that begin a turn, and the turns that have begun.
-    beginning: BTreeMap<Ctx, Taker>,
-    begun: Vec<Taker>,
-    /// What each commit with a condition has asked, by its first block.
-    asked: BTreeMap<Bytes, Taker>,
-    machine: StateMachine<MemoryEngine>,
-    /// For each of [`KEYS`], its record and the entry that has last changed it.
-    keys: [(Option<Record>, LogIndex); 2],
-}
-
-#[derive(Clone, Copy)]
-struct Taker {
-    id: TurnId,
-    server: NodeId,
-    /// The index of its key; `None`: a range with all.
-    key: Option<usize>,
-    since: LogIndex,
-}
-
-impl Taker {
-    fn scope(self) -> Scope {
-        let (mut scope, map) = (Scope::default(), MapName::default());
-        match self.key {
-            Some(nth) => scope.add_keys(&map, &[KEYS[nth].into()]),
-            None => scope.add_range(&map, &KeyRange { start: "k00".into(), end: "k02".into() }),
-        }
-        scope
-    }
-}
-
-fn request(txn: PackedTxn) -> RequestKind {
-    RequestKind::Commit(txn.into_commit(MapName::default()).expect("the keys are valid").into(), None)
-}
-
-impl TurnTakers {
-    pub(crate) fn new(rng: Rng) -> Self {
-        let machine = StateMachine::open(MemoryEngine::new(), GroupId::DEFAULT).expect("the engine is empty");
-        let (beginning, begun, asked, keys) = Default::default();
-        Self { rng, beginning, begun, asked, machine, keys }
-    }
-
-    /// The last commit of a taker. Its condition on a key that nobody writes identifies it in the log.
-    fn end(&mut self, taker: Taker) -> RequestKind {
-        let mut txn = PackedTxn::default();
-        txn.when(&Condition { key: format!("turn{}", taker.id.0).into(), expected: Expected::Exists(false) });
-        txn.when_unwritten(Unwritten { since: taker.since, scope: taker.scope() });
-        txn.set_turn(Turn { id: taker.id, step: TurnStep::End });
-        let request = request(txn);
-        if let RequestKind::Commit(commit, _) = &request
-            && let Blocks::Inline(blocks) = &commit.blocks
-        {
-            self.asked.insert(blocks[0].clone(), taker);
-        }
-        request
-    }
-
-    /// Checks the next committed entry. Returns whether its condition was confirmed, if it has one.
-    pub(crate) fn commit(&mut self, entry: &Entry) -> Result<Option<bool>, Violation> {
-        let result = self.machine.apply(std::slice::from_ref(entry))?.remove(0).result;
-        let get = Get { keys: KEYS.map(Bytes::from).into() };
-        let found = self.machine.reader().open_view()?.get(&get, u32::MAX);
-        for (record, known) in
-            found.map_err(|error| Violation(error.to_string()))?.records.into_iter().zip(&mut self.keys)
-        {
-            if record.as_ref().map(|it| it.revision) != known.0.as_ref().map(|it| it.revision) {
-                *known = (record, entry.index);
-            }
-        }
-        let Payload::Command(bytes) = &entry.payload else { return Ok(None) };
-        let body = Command::decode(bytes.clone()).map_err(|error| Violation(error.to_string()))?.command.body;
-        let (Body::Commit(commit), Ok(Answer::Txn(txn))) = (body, result) else { return Ok(None) };
-        let Blocks::Inline(blocks) = &commit.blocks else { return Ok(None) };
-        let Some(taker) = blocks.first().and_then(|block| self.asked.get(block)) else { return Ok(None) };
-        let changed = taker.key.map_or(self.keys[0].1.max(self.keys[1].1), |nth| self.keys[nth].1);
-        if txn.succeeded && changed > taker.since {
-            let (index, since) = (entry.index, taker.since);
-            return broken!(
-                "entry {index} finds a key unwritten since {since}, but entry {changed} has changed it"
-            );
-        }
-        Ok(Some(txn.succeeded))
-    }
-}
 
 impl World {
     pub(crate) fn continue_turns(&mut self) -> Checked {

@@ -22,7 +22,7 @@ use crate::server::Server;
 use crate::time::Time;
 use crate::times::Times;
 use crate::trace::Trace;
-use crate::turns::TurnTakers;
+use crate::turn_model::TurnTakers;
 use crate::versioned::{Ledger, WATCHERS, Watch};
 use crate::watcher::Watcher;
 

@@ -1,7 +1,6 @@
 //! What a draft relies on that no row shows: that a range has no other keys than those listed, and that a watched key
 //! has not come and gone. Its transaction asks the leader to confirm that no such key was written since the read.
 
-use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
@@ -10,39 +9,15 @@ use raftmap_state::internal::is_timer;
 use raftmap_state::{KeyRange, LEVEL_OF_TURNS, ListedKey, PackedTxn, Scope, Unwritten};
 
 use super::Draft;
+use super::absent_keys::{Absences, earliest};
 use crate::collection::Type;
 use crate::source::map_name;
-
-#[derive(Default)]
-pub(super) struct Absences {
-    /// The listed ranges of all databases.
-    ranges: Scope,
-    /// The earliest deadline of a listed key.
-    deadline_ms: Option<NonZeroU64>,
-    watched: Vec<Bytes>,
-    /// Set if the watched keys were last seen unwritten before the draft's revision.
-    watched_at: Option<LogIndex>,
-    /// The keys that the first `examined` slots have found absent. Commands may have created them.
-    unstored: BTreeSet<Bytes>,
-    examined: usize,
-}
 
 /// The part of a range that was read.
 #[must_use = "a result that depends on the listing needs `Draft::depend_on`"]
 pub struct Listing {
     range: KeyRange,
     deadline_ms: Option<NonZeroU64>,
-}
-
-fn earliest(one: Option<NonZeroU64>, other: Option<NonZeroU64>) -> Option<NonZeroU64> {
-    one.into_iter().chain(other).min()
-}
-
-impl Absences {
-    pub(super) fn take_listings(&mut self, other: &mut Self) {
-        self.ranges.add(&std::mem::take(&mut other.ranges));
-        self.deadline_ms = earliest(self.deadline_ms, other.deadline_ms);
-    }
 }
 
 impl Draft {

@@ -4,12 +4,14 @@
 //! A draft can have a million keys. Of those that it has only read, it keeps the revisions, and the latest values.
 
 mod absences;
+mod absent_keys;
 mod changes;
 mod channels;
 mod collections;
 mod kept_ranks;
 mod loaded;
 mod notifications;
+mod recorded_events;
 mod revision;
 mod size;
 mod slot;
@@ -26,12 +28,12 @@ use indexmap::IndexMap;
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::{KeyHead, Operation, PublishEntry};
 
-use self::absences::Absences;
 pub use self::absences::Listing;
+use self::absent_keys::Absences;
 pub use self::changes::Changes;
 pub use self::kept_ranks::{DraftRanks, KeptRanks};
 use self::loaded::Loaded;
-use self::notifications::Notifications;
+use self::recorded_events::Notifications;
 pub(crate) use self::slot::Expires;
 pub use self::slot::KeyState;
 use self::slot::{Content, Current, Read, Slot, memory_of_value};

@@ -1,51 +1,12 @@
 //! Records the events of commands, for [keyspace notifications](crate::notification).
 
 use bytes::Bytes;
-use raftmap_state::PublishEntry;
-use raftmap_state::internal::{EVENTS_KEY, is_timer};
+use raftmap_state::internal::is_timer;
 
 use super::Draft;
+use super::recorded_events::Notifications;
 use crate::memory::{memory_of_rows, meter};
 use crate::notification::{Class, Demand, EventWriter};
-
-#[derive(Default)]
-pub(super) struct Notifications {
-    demand: Demand,
-    /// Each with the number of messages that were published before its events.
-    recorded: Vec<(usize, EventWriter)>,
-    pub(super) bytes: usize,
-    /// A key that the running command has created. Its next event follows the event `new`.
-    created: Option<Bytes>,
-}
-
-impl Notifications {
-    /// For another draft of the same commands.
-    pub(super) fn to_empty(&self) -> Self {
-        Self { demand: self.demand, ..Self::default() }
-    }
-
-    /// All messages of a transaction: the published ones, and among them those with events. All belong in the default
-    /// map.
-    pub(super) fn among(
-        &mut self,
-        published: Vec<PublishEntry>,
-        database: usize,
-        has_changes: bool,
-    ) -> impl Iterator<Item = PublishEntry> + use<> {
-        // Without such a message, subscribers would take the changes for those of another port.
-        if has_changes && self.recorded.is_empty() && self.demand.databases.contains(database) {
-            self.recorded.push((0, EventWriter::new(database, self.demand.flags)));
-        }
-        let mut recorded = std::mem::take(&mut self.recorded).into_iter().peekable();
-        let mut published = published.into_iter().enumerate().peekable();
-        std::iter::from_fn(move || {
-            match recorded.next_if(|(before, _)| published.peek().is_none_or(|(nth, _)| before <= nth)) {
-                Some((_, events)) => Some(PublishEntry { key: EVENTS_KEY.into(), value: events.finish() }),
-                None => published.next().map(|(_, message)| message),
-            }
-        })
-    }
-}
 
 impl Draft {
     pub fn with_notifications(mut self, demand: Demand) -> Self {

@@ -9,8 +9,8 @@ use raftmap_redis_data::command::{self, is};
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;
 
+use super::asked::Asked;
 use super::measured::Measured;
-use super::pipeline::Asked;
 use super::{Connection, ConnectionEnd};
 use crate::map::{MapError, Snapshot};
 

@@ -1,5 +1,6 @@
 //! One client connection, which handles its requests in order.
 
+mod asked;
 mod blocking;
 mod client;
 mod commands;
@@ -18,6 +19,7 @@ mod queued;
 mod refusals;
 mod scripts;
 pub(crate) mod shared;
+mod stalls;
 mod subscribed;
 mod subscriptions;
 mod transactions;
@@ -43,9 +45,9 @@ use tracing::info;
 
 use self::deliveries::Deliveries;
 use self::muting::Muting;
-use self::output::may_stall;
 use self::queued::{Queued, Watched};
 use self::shared::Shared;
+use self::stalls::may_stall;
 use self::subscribed::Subscribed;
 use crate::map::Map;
 use crate::memory::Claim;

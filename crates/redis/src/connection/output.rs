@@ -6,16 +6,14 @@ use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use futures::FutureExt;
-use futures::future::Either;
-use raftmap::api::Failure;
-use raftmap::front::{AcceptedConnection, Io};
+use raftmap::front::Io;
 use raftmap_redis_data::reply::Reply;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until};
 use tracing::info;
 
+use super::stalls::may_stall;
 use super::{Connection, READ_BYTES};
-use crate::server::clients::Switches;
 
 /// How long a client may take to read a reply before it is disconnected.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
@@ -30,15 +28,6 @@ const READ_AHEAD_BYTES: usize = 64 << 20;
 const REPLY_BUFFER_BYTES_MAX: usize = 256 << 10;
 /// So much can wait for a subscriber that goes on sending requests, besides one message. Redis has the same limit.
 const DEFERRED_BYTES_MAX: usize = 32 << 20;
-
-/// Waits for a step of a client. Fails if it stalls and others need its memory, unless it has turned that off.
-pub(super) fn may_stall<F: Future>(
-    accepted: &AcceptedConnection,
-    switches: Switches,
-    step: F,
-) -> impl Future<Output = Result<F::Output, Failure>> + use<F> {
-    if switches.no_evict { Either::Left(step.map(Ok)) } else { Either::Right(accepted.wait_for(step)) }
-}
 
 impl Connection<'_> {
     /// Whether to read requests that cannot be handled yet. Clients write a whole transaction before they read.

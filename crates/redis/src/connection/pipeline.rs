@@ -14,9 +14,9 @@ use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;
 use raftmap_redis_data::topic::Audience;
-use raftmap_redis_lua::Script;
 use tracing::info;
 
+use super::asked::Asked;
 use super::deliveries::{Deliveries, Popper, client_is_gone};
 use super::gets::Gets;
 use super::measured::Measured;
@@ -47,16 +47,6 @@ pub(super) enum ReplyKind {
     Publish(Bytes),
     /// `EXEC`, with the commands of its transaction that do not use keys.
     Transaction(KeylessCommands, Arc<Rights>),
-}
-
-/// What is needed of a request to answer it.
-pub(super) struct Asked {
-    /// The name of its command; empty if that is unknown.
-    pub(super) name: &'static str,
-    /// Whether the client wants no reply.
-    pub(super) is_muted: bool,
-    /// The script that it runs, or the first one of its transaction.
-    pub(super) script: Option<Arc<Script>>,
 }
 
 /// A request whose reply is not written yet.

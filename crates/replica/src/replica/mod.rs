@@ -10,6 +10,7 @@ mod serving;
 mod space;
 mod stalling;
 mod succession;
+mod turns_of_term;
 mod waiting;
 
 use raftmap_raft::live::Body;
@@ -19,7 +20,7 @@ use raftmap_raft::{
 };
 use raftmap_state::{Condition, MapName, Outcome};
 
-use self::proposing::TurnsOfTerm;
+use self::turns_of_term::TurnsOfTerm;
 use crate::batching::batches::Batches;
 use crate::batching::gathering::Gathering;
 use crate::batching::pacing::Pacing;

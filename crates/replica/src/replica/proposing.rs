@@ -1,10 +1,11 @@
 //! The last step before the log: a leader's commands pass the [turns](crate::turns), and get their time.
 
-use raftmap_raft::{Ctx, Input, NodeId, Term};
+use raftmap_raft::{Ctx, Input};
 use raftmap_state::TraceContext;
 use raftmap_state::live::{Body, Command};
 
 use super::Replica;
+use super::turns_of_term::Ticket;
 use crate::cluster::levels::body_at;
 use crate::failure::{Failure, Reason};
 use crate::interface::event::Now;
@@ -14,22 +15,6 @@ use crate::turns::{Admitted, Proposal, Turns};
 /// A held command is refused this long before its deadline. If a follower reached the deadline first, it would have to
 /// report an unknown outcome.
 const REFUSAL_AHEAD_MS: u64 = 300;
-
-type Ticket = (Ctx, Option<TraceContext>);
-
-/// The turns of the term in which this server leads, if it does.
-#[derive(Debug, Default)]
-pub(super) struct TurnsOfTerm(Option<(Term, Turns<Ticket>)>);
-
-impl TurnsOfTerm {
-    pub(super) fn are_active(&self) -> bool {
-        self.0.as_ref().is_some_and(|(_, turns)| turns.is_active())
-    }
-
-    pub(super) fn end_of_peer(&mut self, now: Now, peer: NodeId) {
-        self.0.iter_mut().for_each(|(_, turns)| turns.end_of_peer(now.monotonic_ms, peer));
-    }
-}
 
 impl Replica {
     /// Proposes a command, at once or after the turn that holds it.
