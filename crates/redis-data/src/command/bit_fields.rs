@@ -116,7 +116,7 @@ pub(super) fn run(draft: &mut Draft, words: &[Bytes], may_write: bool) -> Outcom
         return Ok(Reply::Array(all.iter().map(|(field, ..)| reply(field.read(&before))).collect()));
     };
     let mut value = padded(draft, &before, bytes)?;
-    let mut is_changed = value.len() > before.len();
+    let (has_grown, mut is_changed) = (value.len() > before.len(), false);
     let apply = |(field, action, overflow): (Field, Action, Overflow)| {
         let old = field.read(&value);
         let new = match action {
@@ -127,7 +127,8 @@ pub(super) fn run(draft: &mut Draft, words: &[Bytes], may_write: bool) -> Outcom
         };
         let new = field.fit(new, overflow)?;
         field.write(&mut value, new);
-        is_changed |= new != old;
+        // Redis announces nothing if all operations overflow, even if the string has grown.
+        is_changed |= has_grown || new != old;
         Some(if matches!(action, Action::Set(_)) { old } else { new })
     };
     let replies = all.into_iter().map(apply).map(|number| number.map_or(Reply::Null, reply)).collect();
