@@ -56,7 +56,7 @@ pub const TARGETS: [Target; 22] = [
 /// A command in a log entry.
 pub fn command(bytes: &[u8]) {
     let Ok(decoded) = Command::decode(Bytes::copy_from_slice(bytes)) else { return };
-    let again = decoded.command.encode_guarded(decoded.guard());
+    let again = decoded.command.encode_as_leader(decoded.guard(), Command::holds_expiry(bytes));
     assert_eq!(again, bytes, "a command has one encoding");
 }
 

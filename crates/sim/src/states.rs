@@ -218,5 +218,5 @@ fn altered(entry: &Entry) -> Option<Payload> {
     let mut command = Command::decode(bytes.clone()).ok()?.command;
     let Body::Write(Write { request: WriteRequest::Put(put), .. }) = &mut command.body else { return None };
     put.entries.first_mut()?.value = Bytes::from_static(b"wrong");
-    Some(Payload::Command(command.encode()))
+    Some(Payload::Command(command.encode_as_leader(None, Command::holds_expiry(bytes))))
 }
