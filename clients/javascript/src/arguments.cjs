@@ -50,7 +50,7 @@ const PARAMETERS = {
 /** With a number for their options, these would store a key for good that was meant to expire. */
 const SETTERS = ["client.compareAndSwap", "client.exchange", "client.put", "client.putMany", "put"];
 
-const FLAGS = ["discover", "keysOnly", "returnPrevious", "reverse", "stale"];
+const FLAGS = ["discover", "keysOnly", "resume", "returnPrevious", "reverse", "stale"];
 
 /** @type {Set<string>} */
 const warned = new Set();
@@ -151,7 +151,7 @@ function refuseMore(call, given, count) {
 /** The type of each option of typed maps. @type {Record<string, string>} */
 const OPTION_TYPES = {
   after: "bigint", attemptTimeoutMs: "number", codec: "object", keys: "string", limit: "number", minRevision: "bigint", parse: "function",
-  reverse: "boolean", signal: "object", stale: "boolean", timeoutMs: "number", ttlMs: "number",
+  resume: "boolean", reverse: "boolean", signal: "object", stale: "boolean", timeoutMs: "number", ttlMs: "number",
 };
 
 /**
@@ -160,15 +160,17 @@ const OPTION_TYPES = {
  * @param {ArrayLike<unknown>} given
  * @param {number} at the position of the options
  * @param {string[]} names
+ * @param {string[]} [bounds] further options, which are keys of the map
  */
-function requireOptions(call, given, at, names) {
+function requireOptions(call, given, at, names, bounds) {
   refuseMore(call, given, at + 1);
   const options = given[at];
   if (options === undefined) return;
   if (!isRecord(options)) throw new TypeError(`${call} takes an object as its options, not ${kindOf(options)}; they are ${names.join(", ")}`);
   for (const [name, value] of Object.entries(options)) {
-    if (!names.includes(name)) throw new TypeError(`${call} has no option ${name}, only ${names.join(", ")}`);
-    if (value === undefined) continue;
+    if (bounds?.includes(name)) continue;
+    if (!names.includes(name)) throw new TypeError(`${call} has no option ${name}, only ${[...bounds ?? [], ...names].join(", ")}`);
+    if (value === undefined || (name === "limit" && value === 0)) continue;
     const type = OPTION_TYPES[name];
     const isRight = type === "bigint" ? typeof value === type || Number.isSafeInteger(value) : typeof value === type && value !== null;
     if (!isRight) throw new TypeError(`the option ${name} must be of the type ${type}, not ${kindOf(value)}`);

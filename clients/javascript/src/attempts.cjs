@@ -8,6 +8,7 @@ const { NotApplied, OutcomeUnknown } = require("./errors.cjs");
 const PAUSE_FIRST = 10; // the longest pause before the second attempt; it doubles with each further one
 const PAUSE_MAX = 500;
 const RETRY_AFTER_MAX = 5000; // the longest pause that a server can ask for
+const HELD_MARGIN = 500; // a write that is still held back at its deadline would have an unknown outcome
 const TIMEOUT_MAX = 24 * 60 * 60 * 1000;
 const PER_BYTE = 0.002; // more time for an attempt, by the size of its request
 
@@ -93,6 +94,11 @@ class Failed extends Error {
     return this.with({ next: NEXT_IN[kind][this.facts.code] ?? this.facts.next });
   }
 
+  /** What a call ends with that was stopped outside of its attempts. @param {boolean} [maybeApplied] */
+  toError(maybeApplied = false) {
+    return new (maybeApplied ? OutcomeUnknown : NotApplied)({ ...this.facts, reason: this.message, attempts: 0, isFinal: this.facts.next === "end" });
+  }
+
   /**
    * The server says why not.
    * @param {string} server
@@ -112,6 +118,9 @@ class Failed extends Error {
     });
   }
 }
+
+/** Whether a write has waited in vain for the end of another client's turn. @param {{ code: string, field: string }} facts */
+const wasHeld = ({ code, field }) => code === "OVERLOADED" && field === "turn";
 
 /** The attempts of one call. */
 class Attempts {
@@ -181,7 +190,8 @@ class Attempts {
     // In a new session, the servers would not recognize the write, and could apply it twice.
     if (next === "new session" && this.#maybeApplied) return undefined;
     const pauseMs = next === "stop" ? 0 : this.#pause(failed, chance);
-    this.#isOutOfTime = now + pauseMs >= this.#deadline;
+    const marginMs = wasHeld(failed.facts) ? Math.min(HELD_MARGIN, this.#timeoutMs / 4) : 0;
+    this.#isOutOfTime = now + pauseMs + marginMs >= this.#deadline;
     return this.#isOutOfTime || next === "stop" ? undefined : pauseMs;
   }
 
@@ -210,3 +220,5 @@ class Attempts {
 
 exports.Attempts = Attempts;
 exports.Failed = Failed;
+exports.TIMEOUT_MAX = TIMEOUT_MAX;
+exports.wasHeld = wasHeld;

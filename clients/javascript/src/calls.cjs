@@ -2,12 +2,13 @@
 
 "use strict";
 
-const { Failed } = require("./attempts.cjs");
+const { Failed, wasHeld } = require("./attempts.cjs");
 const { freshness } = require("./data.cjs");
 const { NotApplied, OutcomeUnknown } = require("./errors.cjs");
+const { Ranges } = require("./ranges.cjs");
 const { Scope } = require("./runner.cjs");
 
-/** @typedef {import("./client.cjs").CallOptions} CallOptions */
+/** @typedef {import("./typed/store.cjs").RequestOptions} CallOptions */
 /** @typedef {import("./runner.cjs").Message} Message */
 
 /** @param {Message} message @param {import("./sessions.cjs").Place} place @param {number} waitMs */
@@ -67,6 +68,16 @@ class Calls {
     return this.#pin ?? this.#runner.network.home;
   }
 
+  /** Calls on behalf of several clients that share the connections, which do not end with any one of them. @returns {Calls} */
+  get shared() {
+    return this.ofMap("");
+  }
+
+  /** Lets the signal and `close` stop a limit, and returns what takes that back. @param {import("./waiting.cjs").Limit} limit @param {CallOptions} options */
+  enter(limit, options) {
+    return this.#runner.enter(this.#scope, options, limit);
+  }
+
   get keyTurns() {
     return this.#runner.keyTurns;
   }
@@ -80,7 +91,7 @@ class Calls {
     if (!this.#owner) this.#runner.close();
   }
 
-  /** @param {Message} message */
+  /** @template {object} M @param {M} message @returns {M} */
   #addressed(message) {
     // With the property after the spread, V8 takes twice as long to build and encode the message.
     return this.#map ? { map: this.#map, ...message } : message;
@@ -159,6 +170,8 @@ class Calls {
             sessions.forget(place);
             end();
           }
+          // With its old sequence, a write that was held back would stop the later writes of the session.
+          if (error instanceof Failed && wasHeld(error.facts) && !error.facts.maybeApplied && !call.attempts.maybeApplied) end();
           throw error;
         }
       });
@@ -190,50 +203,19 @@ class Calls {
     throw new NotApplied(error);
   }
 
-  /**
-   * The pages of a scan, all from one server. Each may take as long as a call. Once the first page is there, a failure ends the scan,
-   * because no other server can continue at the same revision.
-   * @param {Message} message
-   * @param {CallOptions} options
-   */
-  async *pages(message, options) {
-    const read = { isWrite: false, bytes: 0 };
-    const { stream, first } = await this.#run(options, read, (call) => this.#runner.openScan(call, this.#addressed(message)));
-    this.#runner.network.enter(); // the connection is in use between two pages, too
-    try {
-      for (let page = first; ; ) {
-        yield page;
-        if (page.done) return;
-        page = await this.#run(options, { ...read, isAtOnce: true }, async ({ limit }) => {
-          try {
-            return await stream.next(limit);
-          } catch (error) {
-            throw error instanceof Failed && error.facts.next !== "end" ? error.with({ next: "stop" }) : error;
-          }
-        });
-      }
-    } finally {
-      stream.close();
-      this.#runner.network.leave();
-    }
+  /** @param {import("./loop.cjs").ScanMessage} message @param {import("./client.cjs").ScanOptions} options */
+  loop(message, options) {
+    return new Ranges(this.#runner, this.#scope).loop(this.#addressed(message), options);
   }
 
-  /**
-   * All pages of a scan. If it fails, it starts again from the beginning, at another server.
-   * @param {Message} message
-   * @param {CallOptions} options
-   */
+  /** @param {Message} message @param {CallOptions} options */
   allPages(message, options) {
-    return this.#run(options, { isWrite: false, bytes: 0 }, async (call) => {
-      const { stream, first } = await this.#runner.openScan(call, this.#addressed(message));
-      try {
-        const pages = [first];
-        while (!pages[pages.length - 1].done) pages.push(await stream.next(call.limit));
-        return pages;
-      } finally {
-        stream.close();
-      }
-    });
+    return new Ranges(this.#runner, this.#scope).all(this.#addressed(message), options);
+  }
+
+  /** Counts the keys of the map. @param {import("./client.cjs").ReadOptions} options */
+  count(options) {
+    return new Ranges(this.#runner, this.#scope).count(this.#addressed(freshness(options)), options);
   }
 
   /**

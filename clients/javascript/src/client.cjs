@@ -5,6 +5,7 @@
 const process = require("node:process");
 const { checkArguments, isRecord, kindOf, requireOptions, warn } = require("./arguments.cjs");
 const { Calls } = require("./calls.cjs");
+const { Secrets } = require("./credentials.cjs");
 const { CALL_OPTIONS, READ_OPTIONS, check, entryIn, freshness, hasRevision, keyMessage, put, putMessage, rangeMessage } = require("./data.cjs");
 const { readEndpoints } = require("./endpoints.cjs");
 const { readVariables } = require("./environment.cjs");
@@ -13,10 +14,11 @@ const { take } = require("./lock.cjs");
 const { Mirror } = require("./mirror.cjs");
 const { Runner } = require("./runner.cjs");
 const { Scan } = require("./scan.cjs");
-const { secure } = require("./tls.cjs");
 const { run, runWhenTrue } = require("./transaction.cjs");
 const { Coding } = require("./typed/coding.cjs");
 const { TypedMap } = require("./typed/map.cjs");
+const { refuseNested } = require("./typed/draft.cjs");
+const { transactMaps } = require("./typed/transactions.cjs");
 const { Watch } = require("./watch.cjs");
 const { Watching } = require("./watching.cjs");
 
@@ -44,6 +46,7 @@ const { Watching } = require("./watching.cjs");
  * @property {string | Uint8Array} [certificate] Certificate of this client.
  * @property {string | Uint8Array} [key] Private key of that certificate.
  * @property {string} [token] Token of a user, instead of a certificate.
+ * @property {string} [tokenFile] The path of a file with that token. The client reads it again for each new connection.
  */
 
 /**
@@ -68,6 +71,7 @@ const { Watching } = require("./watching.cjs");
  * @property {number} [limit] The largest number of entries.
  * @property {boolean} [reverse] Start with the last key.
  * @property {boolean} [keysOnly] Leave out the values.
+ * @property {boolean} [resume] If the server fails during a `for await` loop, continue after the last key, at a later revision.
  * @typedef {ReadOptions & OwnScanOptions} ScanOptions
  */
 
@@ -126,7 +130,7 @@ const { Watching } = require("./watching.cjs");
  */
 
 const PUT_OPTIONS = ["ttlMs", ...CALL_OPTIONS, "returnPrevious"];
-const CLIENT_OPTIONS = ["ca", "certificate", "key", "token", "timeoutMs", "attemptTimeoutMs", "discover", "map"];
+const CLIENT_OPTIONS = ["ca", "certificate", "key", "token", "tokenFile", "timeoutMs", "attemptTimeoutMs", "discover", "map"];
 
 /**
  * A client of one cluster.
@@ -145,16 +149,16 @@ class Client {
    */
   constructor(endpoints, options = {}) {
     checkArguments("new Client", arguments);
-    const { ca, certificate, key, token, timeoutMs = 10_000, attemptTimeoutMs = 2000, discover = true, map = "", ...others } = options;
+    const { ca, certificate, key, token, tokenFile, timeoutMs = 10_000, attemptTimeoutMs = 2000, discover = true, map = "", ...others } = options;
     check({ timeoutMs, attemptTimeoutMs, ...others }, CLIENT_OPTIONS);
     this.#defaults = { timeoutMs, attemptTimeoutMs };
     if (endpoints instanceof Calls) {
       this.#calls = endpoints; // of `map`
       return;
     }
-    const security = secure({ ca, certificate, key, token });
-    const settings = { security, discover, ...this.#defaults };
-    this.#calls = new Calls(new Runner(readEndpoints(endpoints, security !== undefined), settings), map);
+    const credentials = Secrets.of({ ca, certificate, key, token, tokenFile });
+    const settings = { credentials, discover, ...this.#defaults };
+    this.#calls = new Calls(new Runner(readEndpoints(endpoints, credentials !== undefined), settings), map);
   }
 
   /**
@@ -166,7 +170,8 @@ class Client {
   static fromEnvironment(options = {}) {
     checkArguments("Client.fromEnvironment", arguments);
     const read = readVariables(process.env);
-    return new Client(read.endpoints, { ...read.options, ...options });
+    const hasToken = isRecord(options) && ("token" in options || "tokenFile" in options);
+    return new Client(read.endpoints, { ...read.options, ...(hasToken && { token: undefined, tokenFile: undefined }), ...options });
   }
 
   /**
@@ -214,12 +219,7 @@ class Client {
     requireOptions("typed(name, options)", arguments, 1, ["keys", "parse", "codec"]);
     const calls = this.#calls.inMap(name);
     const client = new Client(/** @type {any} */ (calls), this.#defaults);
-    let pinned = { client, home: { isLeft: true } };
-    const pin = () => {
-      if (pinned.home.isLeft) pinned = { client: new Client(/** @type {any} */ (calls.pinned), this.#defaults), home: calls.home };
-      return pinned;
-    };
-    return new TypedMap({ client, calls, pin, name, timeoutMs: this.#defaults.timeoutMs, turns: calls.keyTurns }, new Coding(name, options));
+    return new TypedMap({ client, calls, name, timeoutMs: this.#defaults.timeoutMs }, new Coding(name, options));
   }
 
   /**
@@ -346,14 +346,39 @@ class Client {
   }
 
   /**
+   * Runs a function that reads and writes keys of any typed maps through `tx`, and returns its result. This is strictly serializable, and
+   * applied once. The function runs again after a conflict. If it throws, nothing is written.
+   * @template R
+   * @overload
+   * @param {(tx: import("./typed/tx.cjs").Transaction) => R} change
+   * @param {CallOptions} [options] The timeout covers the whole call.
+   * @returns {Promise<Awaited<R>>}
+   */
+  /**
    * Runs the operations `then` if all conditions hold, and otherwise the operations `otherwise`, in one step.
+   * @overload
    * @param {Condition[]} conditions
    * @param {Operation[]} then
    * @param {Operation[]} [otherwise]
    * @param {TransactOptions} [options]
    * @returns {Promise<TransactionResult>}
    */
-  async transact(conditions, then, otherwise = [], { waitMs, ...options } = {}) {
+  /** @param {any[]} given @returns {Promise<unknown>} */
+  transact(...given) {
+    if (typeof given[0] !== "function") return this.#transactIf(.../** @type {[Condition[], Operation[]]} */ (given));
+    refuseNested("client.transact");
+    return this.#transactMaps(given);
+  }
+
+  /** @param {any[]} given */
+  async #transactMaps(given) {
+    requireOptions("client.transact(function, options)", given, 1, CALL_OPTIONS);
+    const [change, options] = given;
+    return await transactMaps(this.#calls, change, { ...options, timeoutMs: options?.timeoutMs ?? this.#defaults.timeoutMs });
+  }
+
+  /** @param {Condition[]} conditions @param {Operation[]} then @param {Operation[]} [otherwise] @param {TransactOptions} [options] */
+  async #transactIf(conditions, then, otherwise = [], { waitMs, ...options } = {}) {
     checkArguments("client.transact", arguments);
     check({ waitMs, ...options }, [...CALL_OPTIONS, "waitMs"]);
     const transaction = { conditions, then, otherwise };
@@ -370,10 +395,10 @@ class Client {
    */
   scan(range = "", options = {}) {
     checkArguments("client.scan", arguments);
-    check(options, [...READ_OPTIONS, "limit", "reverse", "keysOnly"]);
+    check(options, [...READ_OPTIONS, "limit", "reverse", "keysOnly", "resume"]);
     const { limit = 0, reverse = false, keysOnly = false } = options;
     const message = { ...rangeMessage(range), limit, reverse, keysOnly, ...freshness(options) };
-    return new Scan(() => this.#calls.pages(message, options), () => this.#calls.allPages(message, options));
+    return new Scan(() => this.#calls.loop(message, options), () => this.#calls.allPages(message, options));
   }
 
   /**

@@ -15,10 +15,12 @@ const LOOK_EVERY_MS = 100;
 const COARSENESS_MS = process.platform === "linux" ? 20 : 1000;
 
 const apart = () => os.uptime() * 1000 - performance.now();
-const apartAtFirst = apart();
+/** Not read at import, because Deno requires a permission for that. @type {number | undefined} */
+let apartAtFirst;
 
 /** For how long the machine has been suspended since this process began to look. */
 function suspendedMs() {
+  apartAtFirst ??= apart();
   const ms = apart() - apartAtFirst;
   return ms > COARSENESS_MS ? ms : 0;
 }

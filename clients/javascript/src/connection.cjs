@@ -12,7 +12,8 @@ const { hostAndPort, normalize } = require("./endpoints.cjs");
 const { ABSENT, HEADER } = require("./home.cjs");
 const { Lookup } = require("./lookup.cjs");
 const { Pipelines } = require("./pipeline.cjs");
-const { Envelopes, envelope, failureIn, failureOf } = require("./protocol.cjs");
+const { envelope, failureIn, failureOf, parseJson } = require("./protocol.cjs");
+const { Responses } = require("./responses.cjs");
 const { Limit } = require("./waiting.cjs");
 
 // A server that owes a response and sends nothing is asked for a sign of life. After this many intervals without any, it is given up.
@@ -48,13 +49,17 @@ const REFUSALS = /** @type {[RegExp, string][]} */ ([
 class Connection {
   #session;
   #socket;
+  #credentials;
   #security;
+  #onLost;
   #headers;
   #lookup = new Lookup();
   #pipelines = new Pipelines(() => this.#request("Map/Pipeline", STREAM_HEADERS));
   /** @type {unknown} */
   #error;
   #hasAnswered = false;
+  /** It takes no new requests, but those in progress get their responses. */
+  #isDraining = false;
   #waiting = 0;
   #silentIntervals = 0;
   #bytesRead = 0;
@@ -69,14 +74,16 @@ class Connection {
   /**
    * Starts to connect. Requests can be sent at once.
    * @param {string} server
-   * @param {import("./tls.cjs").Security | undefined} security
+   * @param {import("./credentials.cjs").Secrets | undefined} credentials
    * @param {import("./home.cjs").Home} home the only cluster for which it carries requests
    * @param {() => void} onLost called when no further request can be sent
    */
-  constructor(server, security, home, onLost) {
+  constructor(server, credentials, home, onLost) {
     this.home = home;
     this.server = server;
-    this.#security = security;
+    this.#credentials = credentials;
+    this.#onLost = onLost;
+    const security = this.#security = credentials?.current();
     this.#headers = security?.token ? { authorization: `Bearer ${security.token}`, [http2.sensitiveHeaders]: ["authorization"] } : {};
     const place = { ...hostAndPort(server), lookup: this.#lookup.find };
     const { host } = place;
@@ -97,15 +104,20 @@ class Connection {
       .on("error", (error) => (this.#error ??= error))
       .on("connect", () => this.isOpen && this.#session.setLocalWindowSize(CONNECTION_WINDOW))
       .on("remoteSettings", () => (this.#hasAnswered = true))
-      .on("goaway", () => this.#pipelines.end())
+      .on("goaway", () => this.#drain())
       .on("goaway", onLost)
       .on("close", onLost)
-      .on("close", () => this.#apart?.close());
+      .on("close", () => (this.#isDraining ? this.#apart?.retire() : this.#apart?.close()));
   }
 
   /** Whether requests can be sent. */
   get isOpen() {
     return !this.#session.closed && !this.#session.destroyed;
+  }
+
+  /** Whether it is known that no proxy holds back a request until its end. */
+  get isDuplex() {
+    return this.#pipelines.isAccepted;
   }
 
   /** Whether it waits for a name server, and keeps the process running meanwhile. */
@@ -147,7 +159,7 @@ class Connection {
     stream.on("data", () => limit.restart());
     try {
       const { status, text } = await this.#owed(limit.wait(read(stream)));
-      const response = parse(text);
+      const response = parseJson(text);
       if (status === 200 && response) return response;
       throw this.#refusal(response, `the response has HTTP status ${status}`);
     } catch (error) {
@@ -209,7 +221,7 @@ class Connection {
 
   #apartFromCalls() {
     if (this.#apart) return this.#apart;
-    const apart = new Connection(this.server, this.#security, this.home, () => {
+    const apart = new Connection(this.server, this.#credentials, this.home, () => {
       if (this.#apart === apart) this.#apart = undefined;
     });
     apart.#waitingThereMax = WAITING_MAX_APART;
@@ -217,39 +229,27 @@ class Connection {
   }
 
   /**
-   * Starts a scan, whose response is a stream of messages.
+   * Sends a request whose response is a stream of messages.
    * @param {string} method
    * @param {string} message
+   * @param {boolean} isPaced whether each further message needs a further request
    */
-  stream(method, message) {
-    const stream = this.#request(method, STREAM_HEADERS, envelope(message));
-    const pieces = stream[Symbol.asyncIterator]();
-    const envelopes = new Envelopes();
-    /** @param {() => void} [onPiece] @returns {Promise<any>} */
-    const next = async (onPiece) => {
-      for (;;) {
-        const received = envelopes.next();
-        if (received && !received.isEnd) return received.message;
-        if (received?.message.error) throw this.#refusal(received.message.error, "the response is not from a raftmap server");
-        const piece = received ? undefined : await pieces.next();
-        if (!piece || piece.done) throw new Failed("the response ended too early");
-        envelopes.add(piece.value);
-        onPiece?.();
-      }
-    };
+  stream(method, message, isPaced) {
+    if (isPaced) this.#pipelines.probe();
+    const stream = this.#request(method, STREAM_HEADERS, isPaced ? undefined : envelope(message));
+    const responses = new Responses(stream, isPaced, (error, otherwise) => this.#refusal(error, otherwise));
+    if (isPaced) responses.send(message);
     return {
       /** The next message. @param {Limit} limit @param {() => void} [onPiece] called when a part of it arrives */
       next: async (limit, onPiece) => {
         try {
-          return await this.#owed(limit.wait(next(onPiece)));
+          return await this.#owed(limit.wait(responses.next(onPiece)));
         } catch (error) {
           throw this.#failed(error).in("scan");
         }
       },
-      close: () => {
-        stream.close(NGHTTP2_CANCEL);
-        stream.destroy();
-      },
+      send: (/** @type {string} */ further) => responses.send(further),
+      close: () => responses.close(),
     };
   }
 
@@ -274,12 +274,20 @@ class Connection {
   /** @param {any} error @param {string} otherwise */
   #refusal(error, otherwise) {
     const failure = failureIn(error);
-    return failure ? Failed.refused(this.server, failure) : new Failed(error?.message ?? otherwise, { maybeApplied: true });
+    if (!failure) return new Failed(error?.message ?? otherwise, { maybeApplied: true });
+    const failed = Failed.refused(this.server, failure);
+    if (failure.code !== "UNAUTHENTICATED" || this.#credentials?.current() === this.#security) return failed;
+    // The files were renewed since this connection began.
+    this.retire();
+    this.#onLost();
+    return failed.with({ next: "again" });
   }
 
   /** What a request ends with that was sent. @param {unknown} error */
   #failed(error) {
     if (error instanceof Failed && error.facts.server) return error;
+    // The request crossed a GOAWAY, and was not processed (RFC 9113, section 8.7).
+    if (/NGHTTP2_REFUSED_STREAM/.test(`${error}`)) return new Failed("the server refused the stream", { server: this.server, cause: error });
     const failed = error instanceof Failed ? error : this.#lost(error);
     return failed.with({ server: this.server, maybeApplied: true });
   }
@@ -325,7 +333,8 @@ class Connection {
     const { bytesRead } = this.#socket;
     this.#silentIntervals = bytesRead === this.#bytesRead ? this.#silentIntervals + 1 : 0;
     this.#bytesRead = bytesRead;
-    if (this.#session.destroyed || (this.#silentIntervals === 0 && this.#waiting === 0)) {
+    // Node.js sends no ping on a connection that is closing, so only their timeouts end its requests.
+    if (!this.isOpen || (this.#silentIntervals === 0 && this.#waiting === 0)) {
       clearInterval(this.#checks);
       this.#checks = undefined;
     } else if (this.#silentIntervals > SILENT_INTERVALS_MAX) {
@@ -338,8 +347,13 @@ class Connection {
   /** Ends the connection once its requests have their responses, which can say that a write was not applied. */
   retire() {
     if (!this.#hasAnswered) return this.close();
-    this.#pipelines.end();
+    this.#drain();
     this.#session.close();
+  }
+
+  #drain() {
+    this.#isDraining = true;
+    this.#pipelines.end();
   }
 
   /** Ends the connection and the requests on it. @param {Error} [error] */
@@ -348,6 +362,7 @@ class Connection {
     this.#lookup.cancel();
     this.#error ??= error;
     this.#session.destroy(error);
+    this.#apart?.close();
   }
 }
 
@@ -373,15 +388,6 @@ function read(stream) {
         if (!status || !stream.readableEnded) reject(new Error("the connection was lost"));
       });
   });
-}
-
-/** @param {string} text */
-function parse(text) {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
 }
 
 exports.Connection = Connection;

@@ -2,13 +2,14 @@
 
 "use strict";
 
-const { readdirSync, readFileSync } = require("node:fs");
 const { join } = require("node:path");
 const { checkArguments } = require("./arguments.cjs");
+const { readFile } = require("./credentials.cjs");
 const { readToken } = require("./tls.cjs");
 
 /**
- * Reads `ca.pem`, `NAME.pem` and `NAME.key` from a folder that `raftmap certs` has written.
+ * Reads `ca.pem`, `NAME.pem` and `NAME.key` from a folder that `raftmap certs` has written. A client that gets these reads the files again
+ * for each new connection.
  * @param {string} folder
  * @param {string} [name] whose certificate to use
  * @returns {{ ca: Uint8Array, certificate: Uint8Array, key: Uint8Array }}
@@ -17,32 +18,6 @@ function readCertificates(folder, name = "client") {
   checkArguments("readCertificates", arguments);
   const read = (/** @type {string} */ file) => readFile(join(folder, file), folder);
   return { ca: read("ca.pem"), certificate: read(`${name}.pem`), key: read(`${name}.key`) };
-}
-
-/** @param {string} path @param {string} [folder] where other certificates may be */
-function readFile(path, folder) {
-  try {
-    return readFileSync(path);
-  } catch (cause) {
-    const names = folder ? namesIn(folder) : [];
-    const hint = names.length > 0 ? `; the folder has certificates for: ${names.join(", ")}` : "";
-    throw new Error(`cannot read ${path}: ${/** @type {Error} */ (cause).message}${hint}`, { cause });
-  }
-}
-
-/** The text of a file. PowerShell writes UTF-16, with a byte-order mark. @param {Buffer} bytes */
-function decoded(bytes) {
-  return new TextDecoder(bytes[0] === 0xff && bytes[1] === 0xfe ? "utf-16le" : "utf-8").decode(bytes);
-}
-
-/** The clients that a folder has keys of. @param {string} folder */
-function namesIn(folder) {
-  try {
-    const keys = readdirSync(folder).filter((file) => /^(?!ca\.|node-).+\.key$/.test(file));
-    return keys.map((file) => file.slice(0, -".key".length)).sort();
-  } catch {
-    return [];
-  }
 }
 
 /** @param {string} name @param {string} text */
@@ -69,8 +44,8 @@ function readVariables(variables) {
   if (!/^\d+$/.test(timeout)) throw new Error(`RAFTMAP_TIMEOUT_MS must be a whole number, not "${timeout}"`);
   if (!endpoints.trim()) throw new Error("no servers given: set RAFTMAP_ENDPOINTS to host1:port,host2:port,...");
 
-  const text = tokenFile === undefined ? tokenText : decoded(readFile(tokenFile));
-  const token = text === undefined ? {} : { token: readToken(text) };
+  const hasToken = (tokenFile ?? tokenText) !== undefined;
+  const token = tokenFile !== undefined ? { tokenFile } : tokenText !== undefined && { token: readToken(tokenText) };
   const settings = { endpoints, options: { timeoutMs: Number(timeout), ...token, ...(map ? { map } : {}) } };
   if (readBoolean("RAFTMAP_INSECURE", insecure)) return settings;
 
@@ -80,14 +55,14 @@ function readVariables(variables) {
       "--insecure, set RAFTMAP_INSECURE=true",
     );
   }
-  if (text !== undefined && name !== undefined) {
+  if (hasToken && name !== undefined) {
     throw new Error("both a token and a certificate (RAFTMAP_AS) are given: unset one of them");
   }
   if (!certificate !== !key) throw new Error("RAFTMAP_CERT and RAFTMAP_KEY belong together: set both");
   const inFolder = (/** @type {string} */ file) => readFile(join(folder ?? "", file), folder);
   const identity = certificate && key
     ? { certificate: readFile(certificate), key: readFile(key) }
-    : folder && text === undefined && { certificate: inFolder(`${name ?? "client"}.pem`), key: inFolder(`${name ?? "client"}.key`) };
+    : folder && !hasToken && { certificate: inFolder(`${name ?? "client"}.pem`), key: inFolder(`${name ?? "client"}.key`) };
   return { ...settings, options: { ...settings.options, ca: ca ? readFile(ca) : inFolder("ca.pem"), ...identity } };
 }
 

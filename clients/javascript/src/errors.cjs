@@ -73,8 +73,18 @@ class DecodeError extends Error {
   }
 }
 
+/** What a function returns, or nothing if it throws. @template T @param {() => T} action */
+function unlessFailing(action) {
+  try {
+    return action();
+  } catch {
+    return undefined;
+  }
+}
+
 exports.DecodeError = DecodeError;
 exports.NotApplied = NotApplied;
 exports.NotFree = NotFree;
 exports.OutcomeUnknown = OutcomeUnknown;
 exports.RaftmapError = RaftmapError;
+exports.unlessFailing = unlessFailing;

@@ -2,6 +2,8 @@
 
 "use strict";
 
+const { Failed } = require("./attempts.cjs");
+
 // In a request: the cluster that it is meant for. In the response to `Members`: the server's cluster.
 const HEADER = "raftmap-cluster";
 
@@ -102,6 +104,11 @@ class Home {
   onLeft(listener) {
     this.#listeners.add(listener);
     return () => void this.#listeners.delete(listener);
+  }
+
+  /** Ends a call that names revisions of this cluster, if the client has left it. */
+  check() {
+    if (this.isLeft) throw new Failed("the cluster was replaced by a new or restored one meanwhile", { next: "end" });
   }
 
   leave() {

@@ -2,7 +2,7 @@
 // Both load the same classes. Timers are those of Node.js, also where Jest has replaced the global ones.
 //
 //   client.cjs       the calls
-//   typed/           typed maps, which use these calls
+//   typed/           typed maps and their transactions, which use these calls
 //   arguments.cjs    arguments in the wrong place
 //   data.cjs         keys, values, conditions and operations
 //   scan.cjs         scans
@@ -11,7 +11,7 @@
 //   transaction.cjs  transactions, which can wait
 //   errors.cjs       errors
 //   json.cjs         results in JSON
-//   environment.cjs, endpoints.cjs, tls.cjs   settings
+//   environment.cjs, endpoints.cjs, credentials.cjs, tls.cjs   settings
 //
 // What decides has no clock and no sockets:
 //   attempts.cjs     what follows from a failed attempt
@@ -22,10 +22,12 @@
 // What acts:
 //   calls.cjs        the calls to one map
 //   runner.cjs       makes attempts
+//   ranges.cjs       opens scans and counts
+//   loop.cjs         a scan that runs at the pace of its caller
 //   watching.cjs     a watch that runs
 //   sessions.cjs     opens sessions
 //   network.cjs      keeps connections
-//   connection.cjs, protocol.cjs   HTTP/2 and the Connect protocol
+//   connection.cjs, responses.cjs, protocol.cjs   HTTP/2 and the Connect protocol
 //   pipeline.cjs     sends the calls of one turn of the event loop together
 //   turns.cjs        lets a limited number of calls run
 //   patience.cjs     ends the calls that wait in vain
@@ -68,6 +70,7 @@ const { DecodeError, NotApplied, NotFree, OutcomeUnknown, RaftmapError } = requi
 /** @template K @typedef {import("./typed/coding.cjs").KeyRange<K>} KeyRange */
 /** @template V @typedef {import("./typed/coding.cjs").TypedOptions<V>} TypedOptions */
 /** @template K, V @typedef {import("./typed/map.cjs").TypedMap<K, V>} TypedMap */
+/** @typedef {import("./typed/tx.cjs").Transaction} Transaction */
 /** @template K, V @typedef {import("./typed/mirror.cjs").TypedMirror<K, V>} TypedMirror */
 /** @template K, V @typedef {import("./typed/watch.cjs").TypedChange<K, V>} TypedChange */
 /** @template K, V @typedef {import("./typed/watch.cjs").TypedChanges<K, V>} TypedChanges */

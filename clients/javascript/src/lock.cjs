@@ -21,7 +21,7 @@ const { run, runWhenTrue } = require("./transaction.cjs");
 // Milliseconds.
 const TTL = 15_000;
 const RETRY_PAUSE = 200; // after a renewal that failed: what cannot be done may be possible in a moment, as when rights are changed
-const FREE_TIMEOUT = 2000; // of a lock that was taken too late
+const FREE_TIMEOUT = 2000; // of a lock whose caller has given up
 const LONGEST_THIRD = 24 * 60 * 60 * 1000; // what a timer can take is limited
 
 /** How often a lock is renewed, and half of the time after which it counts as lost. @param {number} ttlMs */
@@ -186,11 +186,17 @@ class Lock {
     return result;
   }
 
-  /** Lets others have the lock at once. Does nothing if it is lost. @param {CallOptions} [options] */
+  /** Lets others have the lock at once, even if the signal has aborted. Does nothing if it is lost. @param {CallOptions} [options] */
   async release(options) {
     checkArguments("lock.release", arguments);
     this.#end();
-    await free(this.#calls, this.#held, options);
+    try {
+      await free(this.#calls, this.#held, options);
+    } catch (error) {
+      // The signal that has ended the work under the lock is often passed here, too.
+      if (!options?.signal?.aborted || error instanceof TypeError) throw error;
+      await free(this.#calls, this.#held, { timeoutMs: FREE_TIMEOUT }).catch(() => Promise.reject(error));
+    }
   }
 
   /** For `JSON.stringify`. */

@@ -25,7 +25,7 @@ class Network {
   #reported = new Set();
   #isAskingAll = false;
   #servers;
-  #security;
+  #credentials;
   #isClosed = false;
   /** All connections, also those that are not established yet. @type {Set<Connection>} */
   #all = new Set();
@@ -44,15 +44,15 @@ class Network {
 
   /**
    * @param {string[]} endpoints
-   * @param {{ security: import("./tls.cjs").Security | undefined, discover: boolean }} options
+   * @param {{ credentials: import("./credentials.cjs").Secrets | undefined, discover: boolean }} options
    */
-  constructor(endpoints, { security, discover }) {
+  constructor(endpoints, { credentials, discover }) {
     this.#endpoints = endpoints;
     this.#choice = { discover, turn: Math.floor(Math.random() * endpoints.length) };
     this.#servers = new Servers(endpoints, this.#choice);
     /** The cluster that the client uses now. */
     this.home = new Home(endpoints);
-    this.#security = security;
+    this.#credentials = credentials;
   }
 
   get hasOneMember() {
@@ -171,7 +171,7 @@ class Network {
 
   /** @param {string} server */
   #open(server) {
-    const connection = new Connection(server, this.#security, this.home, () => this.#lose(connection));
+    const connection = new Connection(server, this.#credentials, this.home, () => this.#lose(connection));
     this.#all.add(connection);
     return connection;
   }

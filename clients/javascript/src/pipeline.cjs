@@ -205,7 +205,7 @@ class Pipelines {
   call(method, request, serverMs, limit) {
     const field = FIELDS[method];
     if (!field || request.length > REQUEST_LENGTH_MAX) return undefined;
-    if (this.#state === "unused") this.#ask();
+    this.probe();
     if (this.#state !== "accepted") return undefined;
     if (!this.#filling?.hasRoom(request.length)) {
       const [pipe = this.#newPipe(this.#open())] = this.#idle;
@@ -221,7 +221,14 @@ class Pipelines {
     for (const pipe of this.#idle) pipe.close();
   }
 
-  #ask() {
+  /** Whether the server has responded to a request that has not ended. */
+  get isAccepted() {
+    return this.#state === "accepted";
+  }
+
+  /** Finds out whether the server accepts a stream. */
+  probe() {
+    if (this.#state !== "unused") return;
     const stream = this.#open().on("response", (headers) => {
       if (this.#state === "asked" && headers[":status"] === 200) this.#state = "accepted";
     });

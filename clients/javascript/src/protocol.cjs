@@ -87,7 +87,16 @@ function readFields(bytes) {
   return fields;
 }
 
-/** A message as it stands in a stream. @param {string} text */
+/** Nothing if the text is not JSON, like the error page of a proxy. @param {string} text */
+function parseJson(text) {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return undefined;
+  }
+}
+
+/** A message as it stands in a stream. @param {string} text @returns {import("./data.cjs").Bytes} */
 function envelope(text) {
   const message = Buffer.from(text);
   const prefix = Buffer.alloc(PREFIX_BYTES);
@@ -106,9 +115,9 @@ class Envelopes {
     return this.#length === 0;
   }
 
-  /** @param {Buffer} piece */
+  /** @param {Uint8Array} piece */
   add(piece) {
-    this.#pieces.push(piece);
+    this.#pieces.push(/** @type {Buffer} */ (piece));
     this.#length += piece.length;
   }
 
@@ -129,3 +138,4 @@ exports.envelope = envelope;
 exports.Envelopes = Envelopes;
 exports.failureIn = failureIn;
 exports.failureOf = failureOf;
+exports.parseJson = parseJson;

@@ -5,7 +5,6 @@
 const { setTimeout: sleep } = require("node:timers/promises");
 const { performance } = require("node:perf_hooks");
 const { Attempts, Failed } = require("./attempts.cjs");
-const { NotApplied } = require("./errors.cjs");
 const { List } = require("./list.cjs");
 const { Network } = require("./network.cjs");
 const { Sessions } = require("./sessions.cjs");
@@ -14,9 +13,8 @@ const { KeyTurns } = require("./typed/key-turns.cjs");
 const { Limit, stopOnAbort } = require("./waiting.cjs");
 
 const CLOSED = new Failed("the client is closed", { next: "end" });
-const REPLACED = new Failed("the cluster was replaced by a new or restored one meanwhile", { next: "end" });
 
-/** @typedef {import("./client.cjs").CallOptions} CallOptions */
+/** @typedef {import("./typed/store.cjs").RequestOptions} RequestOptions */
 /** @typedef {import("./connection.cjs").Connection} Connection */
 /**
  * A request of map.proto in JSON. With `waitMs`, the server can take so long to answer. With `text`, it is already encoded.
@@ -65,14 +63,16 @@ class Runner {
   #scope = new Scope();
   #turns = new Turns();
   keyTurns = new KeyTurns();
+  /** The servers at which loops use `Map/Scan`, and until when. @type {Map<string, number>} */
+  unpacedUntil = new Map();
 
   /**
    * @param {string[]} endpoints
-   * @param {{ security: import("./tls.cjs").Security | undefined, discover: boolean, timeoutMs: number, attemptTimeoutMs: number }}
-   *   options
+   * @param {{ credentials: import("./credentials.cjs").Secrets | undefined, discover: boolean, timeoutMs: number,
+   *   attemptTimeoutMs: number }} options
    */
-  constructor(endpoints, { security, discover, timeoutMs, attemptTimeoutMs }) {
-    this.network = new Network(endpoints, { security, discover });
+  constructor(endpoints, { credentials, discover, timeoutMs, attemptTimeoutMs }) {
+    this.network = new Network(endpoints, { credentials, discover });
     this.defaults = { timeoutMs, attemptTimeoutMs };
     this.sessions = this.newSessions();
     /**
@@ -101,22 +101,22 @@ class Runner {
    * room: perhaps it waits for another call.
    * @template T
    * @param {Scope} scope
-   * @param {CallOptions} options
+   * @param {RequestOptions} options
    * @param {Kind} kind
    * @param {(call: Call) => Promise<T>} attempt
    * @returns {Promise<T>}
    */
   async run(scope, options, { isWrite, bytes, waitMs = 0, isAtOnce = false, home }, attempt) {
-    const { timeoutMs = this.defaults.timeoutMs, attemptTimeoutMs = this.defaults.attemptTimeoutMs, signal } = options;
+    const { timeoutMs = this.defaults.timeoutMs, attemptTimeoutMs = this.defaults.attemptTimeoutMs } = options;
     const share = waitMs > 0 || isAtOnce ? 0 : this.#turns.share(bytes);
     this.network.enter();
     try {
-      if (share > 0 && !this.#turns.takeAtOnce(share)) await this.#waitForTurn(scope, signal, share, timeoutMs);
+      if (share > 0 && !this.#turns.takeAtOnce(share)) await this.#waitForTurn(scope, options, share, timeoutMs);
       const attempts = new Attempts({ now: performance.now(), isWrite, timeoutMs: timeoutMs + waitMs, attemptTimeoutMs });
       const limit = new Limit(attempts.timeoutMs, "stop");
       let leave;
       try {
-        leave = this.#enter(scope, signal, limit);
+        leave = this.enter(scope, options, limit);
         for (;;) {
           try {
             limit.check();
@@ -141,19 +141,20 @@ class Runner {
 
   /**
    * @param {Scope} scope
-   * @param {AbortSignal | undefined} signal
+   * @param {RequestOptions} options
    * @param {number} share
    * @param {number} timeoutMs
    */
-  async #waitForTurn(scope, signal, share, timeoutMs) {
+  async #waitForTurn(scope, options, share, timeoutMs) {
     const limit = new Limit(Infinity, "stop");
-    const leave = this.#enter(scope, signal, limit);
+    const leave = this.enter(scope, options, limit);
+    const resume = options.onQueued?.();
     try {
       await this.#turns.take(share, timeoutMs, limit);
     } catch (error) {
-      const { message, facts } = /** @type {Failed} */ (error);
-      throw new NotApplied({ ...facts, reason: message, attempts: 0, isFinal: facts.next === "end" });
+      throw /** @type {Failed} */ (error).toError();
     } finally {
+      resume?.();
       leave();
     }
   }
@@ -161,15 +162,17 @@ class Runner {
   /**
    * Lets the signal and `close` stop a limit, and returns what takes that back.
    * @param {Scope} scope
-   * @param {AbortSignal | undefined} signal
+   * @param {RequestOptions} options
    * @param {Limit} limit
    */
-  #enter(scope, signal, limit) {
+  enter(scope, { signal, within }, limit) {
+    const ignoreOuter = within?.onStop((why) => limit.stop(why));
     const ignoreSignal = signal && stopOnAbort(limit, signal);
     const inAll = this.#scope.add(limit);
     const inScope = scope.add(limit);
     limit.hold();
     return () => {
+      ignoreOuter?.();
       ignoreSignal?.();
       this.#scope.delete(inAll);
       scope.delete(inScope);
@@ -186,34 +189,18 @@ class Runner {
 
   /** @param {Connection} connection @param {Call} call @param {string} method @param {Message} message */
   askAt(connection, { attempts, limit, home }, method, message) {
-    if (home?.isLeft) throw REPLACED;
+    home?.check();
     const { text = JSON.stringify(message), waitMs = 0 } = message;
     const timeoutMs = attempts.attemptTimeoutMs(performance.now(), text.length, waitMs, this.network.hasOneMember);
     // A retry is sent alone, since other calls in its message may have caused the failure.
     let response;
-    if (waitMs > 0) response = connection.callWaiting(method, text, timeoutMs, limit);
+    if (waitMs > 0 || method === "Transactions/Hold") response = connection.callWaiting(method, text, timeoutMs, limit);
     else if (attempts.isFirst) response = connection.callTogether(method, text, timeoutMs, limit);
     else response = connection.call(method, text, timeoutMs, limit);
     return response.catch((error) => {
       this.network.learn(connection, error);
       throw error;
     });
-  }
-
-  /** @param {Call} call @param {Message} message */
-  async openScan({ attempts, limit: outer }, message) {
-    const connection = await this.network.pick(message.consistency !== undefined, outer);
-    const stream = connection.stream("Map/Scan", JSON.stringify(message));
-    const limit = new Limit(attempts.attemptTimeoutMs(performance.now()), "elsewhere", outer);
-    try {
-      return { stream, first: await stream.next(limit, () => limit.restart()) };
-    } catch (error) {
-      stream.close();
-      this.network.learn(connection, error);
-      throw error;
-    } finally {
-      limit.end();
-    }
   }
 }
 

@@ -5,30 +5,45 @@
 const { Entry } = require("./data.cjs");
 
 /** @typedef {{ entries?: import("./data.cjs").EntryMessage[] }} Page */
+/**
+ * What a scan uses of a `Loop`.
+ * @typedef {object} Cursor
+ * @property {() => Promise<Page["entries"]>} nextPage
+ * @property {() => Promise<void> | undefined} beforeEntry
+ * @property {() => void} close
+ */
+
+/** Closes the loops of iterators that were dropped before their end. @type {FinalizationRegistry<{ cursor?: Cursor }>} */
+const abandoned = new FinalizationRegistry(({ cursor }) => cursor?.close());
 
 /**
  * The entries of a range, in key order and all at one revision. Iterate over them with `for await`, which loads a page at a time, or
  * `await` them all as an array.
  *
- * If a server fails after the first page, the iteration ends with an error: continue after the last key with a new scan, which is at a
- * later revision. An awaited scan starts again by itself.
+ * A loop may take as long as it needs. If its server fails, it ends with an error, or continues at a later revision with the option
+ * `resume`. An awaited scan starts again by itself.
  * @template [Item=Entry]
  * @implements {AsyncIterable<Item>}
  * @implements {PromiseLike<Item[]>}
  */
 class Scan {
-  #pages;
+  #loop;
   #allPages;
   /** @type {(entry: Entry) => any} */
   #decode = (entry) => entry;
 
   /**
-   * @param {() => AsyncIterable<Page>} pages
+   * @param {() => Cursor} loop
    * @param {() => Promise<Page[]>} allPages
    */
-  constructor(pages, allPages) {
-    this.#pages = pages;
+  constructor(loop, allPages) {
+    this.#loop = loop;
     this.#allPages = allPages;
+  }
+
+  /** A scan of no entries. @returns {Scan<never>} */
+  static empty() {
+    return new Scan(() => ({ nextPage: async () => undefined, beforeEntry: () => undefined, close() {} }), async () => []);
   }
 
   /**
@@ -40,15 +55,33 @@ class Scan {
    */
   static decoded(scan, decode) {
     /** @type {Scan<Item>} */
-    const decoded = new Scan(scan.#pages, scan.#allPages);
+    const decoded = new Scan(scan.#loop, scan.#allPages);
     decoded.#decode = decode;
     return decoded;
   }
 
   /** @returns {AsyncGenerator<Item, void, undefined>} */
-  async *[Symbol.asyncIterator]() {
-    for await (const { entries = [] } of this.#pages()) {
-      for (const entry of entries) yield this.#decode(new Entry(entry));
+  [Symbol.asyncIterator]() {
+    const running = {};
+    const items = this.#items(running);
+    abandoned.register(items, running);
+    return items;
+  }
+
+  /** @param {{ cursor?: Cursor }} running @returns {AsyncGenerator<Item, void, undefined>} */
+  async *#items(running) {
+    const cursor = running.cursor = this.#loop();
+    try {
+      for (let entries; (entries = await cursor.nextPage()); ) {
+        for (const entry of entries) {
+          const pause = cursor.beforeEntry();
+          if (pause) await pause;
+          yield this.#decode(new Entry(entry));
+        }
+      }
+    } finally {
+      cursor.close();
+      running.cursor = undefined;
     }
   }
 

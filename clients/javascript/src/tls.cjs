@@ -5,23 +5,11 @@
 const { createPrivateKey, X509Certificate } = require("node:crypto");
 const { createSecureContext } = require("node:tls");
 
-/** @typedef {{ context: import("node:tls").SecureContext, token: string }} Security */
-
-/**
- * Nothing if connections are not to use TLS.
- * @param {import("./client.cjs").Credentials} credentials
- * @returns {Security | undefined}
- */
-function secure({ ca, certificate, key, token }) {
-  if (ca === undefined) {
-    if (certificate !== undefined || key !== undefined) throw new Error("a certificate requires TLS: give the CA certificate, too");
-    if (token !== undefined) throw new Error("a token requires TLS, or it would be sent unencrypted: give the CA certificate, too");
-    return undefined;
-  }
+/** @param {(string | undefined)[]} pems the CA, and the client's certificate and key if it has any */
+function secureContext([ca = "", certificate, key]) {
   if ((certificate === undefined) !== (key === undefined)) throw new Error("a client certificate and its key belong together: give both");
   const identity = certificate !== undefined && key !== undefined ? readIdentity(certificate, key) : {};
-  const context = createSecureContext({ ca: readCertificates(ca, "CA certificate"), ...identity, minVersion: "TLSv1.3" });
-  return { context, token: token === undefined ? "" : readToken(token) };
+  return createSecureContext({ ca: readCertificates(ca, "CA certificate"), ...identity, minVersion: "TLSv1.3" });
 }
 
 /** @param {string} text */
@@ -36,27 +24,24 @@ function readToken(text) {
 }
 
 /**
- * @param {string | Uint8Array} certificate
- * @param {string | Uint8Array} key
+ * @param {string} certificate
+ * @param {string} key
  */
 function readIdentity(certificate, key) {
   const cert = readCertificates(certificate, "client certificate");
   if (!new X509Certificate(cert[0]).checkPrivateKey(readKey(key))) {
     throw new Error("the private key does not belong to the client certificate");
   }
-  return { cert: cert.join("\n"), key: text(key) };
+  return { cert: cert.join("\n"), key };
 }
-
-/** @param {string | Uint8Array} pem */
-const text = (pem) => (typeof pem === "string" ? pem : Buffer.from(pem).toString());
 
 /**
  * The certificates in a file, one by one: OpenSSL overlooks those that do not begin on a line of their own.
- * @param {string | Uint8Array} pem
+ * @param {string} pem
  * @param {string} what
  */
 function readCertificates(pem, what) {
-  const certificates = text(pem).match(/-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g);
+  const certificates = pem.match(/-----BEGIN CERTIFICATE-----[^-]*-----END CERTIFICATE-----/g);
   if (!certificates) throw new Error(`the ${what} is not a certificate in PEM`);
   try {
     for (const certificate of certificates) new X509Certificate(certificate);
@@ -66,16 +51,16 @@ function readCertificates(pem, what) {
   return certificates;
 }
 
-/** @param {string | Uint8Array} pem */
+/** @param {string} pem */
 function readKey(pem) {
   try {
-    return createPrivateKey(text(pem));
+    return createPrivateKey(pem);
   } catch (cause) {
-    const isEncrypted = text(pem).includes("ENCRYPTED");
+    const isEncrypted = pem.includes("ENCRYPTED");
     const why = isEncrypted ? "is encrypted: decrypt it first, with `openssl pkey`" : "is not a private key in PEM";
     throw new Error(`the client's key ${why}`, { cause });
   }
 }
 
 exports.readToken = readToken;
-exports.secure = secure;
+exports.secureContext = secureContext;

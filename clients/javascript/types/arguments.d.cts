@@ -69,5 +69,6 @@ declare function refuseMore(call: string, given: ArrayLike<unknown>, count: numb
  * @param {ArrayLike<unknown>} given
  * @param {number} at the position of the options
  * @param {string[]} names
+ * @param {string[]} [bounds] further options, which are keys of the map
  */
-declare function requireOptions(call: string, given: ArrayLike<unknown>, at: number, names: string[]): void;
+declare function requireOptions(call: string, given: ArrayLike<unknown>, at: number, names: string[], bounds?: string[]): void;

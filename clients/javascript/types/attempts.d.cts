@@ -1,6 +1,9 @@
 export { Attempts };
 export { Failed };
+export { TIMEOUT_MAX };
+export { wasHeld };
 import { NotApplied, OutcomeUnknown } from "./errors.cjs";
+declare const TIMEOUT_MAX: number;
 export type Next = "elsewhere" | "again" | "new session" | "end" | "stop";
 export type FailedFacts = {
     next: Next;
@@ -46,6 +49,8 @@ declare class Failed extends Error {
     with(facts: Partial<FailedFacts>): Failed;
     /** The same failure, as it counts in such a call. @param {"scan" | "watch"} kind */
     in(kind: "scan" | "watch"): Failed;
+    /** What a call ends with that was stopped outside of its attempts. @param {boolean} [maybeApplied] */
+    toError(maybeApplied?: boolean): NotApplied;
     /**
      * The server says why not.
      * @param {string} server
@@ -53,6 +58,11 @@ declare class Failed extends Error {
      */
     static refused(server: string, { reason, isNotApplied, code, field, limit, retryAfterMs }: import("./protocol.cjs").Failure): Failed;
 }
+/** Whether a write has waited in vain for the end of another client's turn. @param {{ code: string, field: string }} facts */
+declare const wasHeld: ({ code, field }: {
+    code: string;
+    field: string;
+}) => boolean;
 /** The attempts of one call. */
 declare class Attempts {
     #private;

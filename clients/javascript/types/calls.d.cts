@@ -1,5 +1,5 @@
 export { Calls };
-export type CallOptions = import("./client.cjs").CallOptions;
+export type CallOptions = import("./typed/store.cjs").RequestOptions;
 export type Message = import("./runner.cjs").Message;
 declare class Calls {
     #private;
@@ -19,6 +19,10 @@ declare class Calls {
     get pinned(): Calls;
     /** The cluster that these calls go to. */
     get home(): import("./home.cjs").Home;
+    /** Calls on behalf of several clients that share the connections, which do not end with any one of them. @returns {Calls} */
+    get shared(): Calls;
+    /** Lets the signal and `close` stop a limit, and returns what takes that back. @param {import("./waiting.cjs").Limit} limit @param {CallOptions} options */
+    enter(limit: import("./waiting.cjs").Limit, options: CallOptions): () => void;
     get keyTurns(): import("./typed/key-turns.cjs").KeyTurns;
     get isClosed(): boolean;
     close(): void;
@@ -45,19 +49,12 @@ declare class Calls {
      * @param {CallOptions} options
      */
     write(method: string, request: Message, options: CallOptions): Promise<any>;
-    /**
-     * The pages of a scan, all from one server. Each may take as long as a call. Once the first page is there, a failure ends the scan,
-     * because no other server can continue at the same revision.
-     * @param {Message} message
-     * @param {CallOptions} options
-     */
-    pages(message: Message, options: CallOptions): AsyncGenerator<any, void, unknown>;
-    /**
-     * All pages of a scan. If it fails, it starts again from the beginning, at another server.
-     * @param {Message} message
-     * @param {CallOptions} options
-     */
+    /** @param {import("./loop.cjs").ScanMessage} message @param {import("./client.cjs").ScanOptions} options */
+    loop(message: import("./loop.cjs").ScanMessage, options: import("./client.cjs").ScanOptions): import("./scan.cjs").Cursor;
+    /** @param {Message} message @param {CallOptions} options */
     allPages(message: Message, options: CallOptions): Promise<any[]>;
+    /** Counts the keys of the map. @param {import("./client.cjs").ReadOptions} options */
+    count(options: import("./client.cjs").ReadOptions): Promise<number>;
     /**
      * Reads pages of a watch, at one server as long as that works.
      * @returns {(message: Message, options: CallOptions) => Promise<{ page: any, isSlow: boolean, isReplaced?: boolean }>}

@@ -43,6 +43,10 @@ export type Credentials = {
      * Token of a user, instead of a certificate.
      */
     token?: string;
+    /**
+     * The path of a file with that token. The client reads it again for each new connection.
+     */
+    tokenFile?: string;
 };
 export type OwnOptions = {
     /**
@@ -88,6 +92,10 @@ export type OwnScanOptions = {
      * Leave out the values.
      */
     keysOnly?: boolean;
+    /**
+     * If the server fails during a `for await` loop, continue after the last key, at a later revision.
+     */
+    resume?: boolean;
 };
 export type ScanOptions = ReadOptions & OwnScanOptions;
 export type OwnPutOptions = {
@@ -368,14 +376,45 @@ declare class Client {
      */
     compareAndSwap(key: Data, revision: bigint | number, value: Data, { ttlMs, ...options }?: PutOptions): Promise<bigint | undefined>;
     /**
+     * Runs a function that reads and writes keys of any typed maps through `tx`, and returns its result. This is strictly serializable, and
+     * applied once. The function runs again after a conflict. If it throws, nothing is written.
+     * @template R
+     * @overload
+     * @param {(tx: import("./typed/tx.cjs").Transaction) => R} change
+     * @param {CallOptions} [options] The timeout covers the whole call.
+     * @returns {Promise<Awaited<R>>}
+     */
+    /**
      * Runs the operations `then` if all conditions hold, and otherwise the operations `otherwise`, in one step.
+     * @overload
      * @param {Condition[]} conditions
      * @param {Operation[]} then
      * @param {Operation[]} [otherwise]
      * @param {TransactOptions} [options]
      * @returns {Promise<TransactionResult>}
      */
-    transact(conditions: Condition[], then: Operation[], otherwise?: Operation[], { waitMs, ...options }?: TransactOptions): Promise<TransactionResult>;
+    /** @param {any[]} given @returns {Promise<unknown>} */
+    transact<R>(change: (tx: import("./typed/tx.cjs").Transaction) => R, options?: CallOptions): Promise<Awaited<R>>;
+    /**
+     * Runs a function that reads and writes keys of any typed maps through `tx`, and returns its result. This is strictly serializable, and
+     * applied once. The function runs again after a conflict. If it throws, nothing is written.
+     * @template R
+     * @overload
+     * @param {(tx: import("./typed/tx.cjs").Transaction) => R} change
+     * @param {CallOptions} [options] The timeout covers the whole call.
+     * @returns {Promise<Awaited<R>>}
+     */
+    /**
+     * Runs the operations `then` if all conditions hold, and otherwise the operations `otherwise`, in one step.
+     * @overload
+     * @param {Condition[]} conditions
+     * @param {Operation[]} then
+     * @param {Operation[]} [otherwise]
+     * @param {TransactOptions} [options]
+     * @returns {Promise<TransactionResult>}
+     */
+    /** @param {any[]} given @returns {Promise<unknown>} */
+    transact(conditions: Condition[], then: Operation[], otherwise?: Operation[], options?: TransactOptions): Promise<TransactionResult>;
     /**
      * Returns the entries of a range, in key order and all at one revision: `for await (const entry of client.scan("user/"))`, or
      * `await client.scan("user/")` for an array.

@@ -7,13 +7,15 @@ declare class Connection {
     /**
      * Starts to connect. Requests can be sent at once.
      * @param {string} server
-     * @param {import("./tls.cjs").Security | undefined} security
+     * @param {import("./credentials.cjs").Secrets | undefined} credentials
      * @param {import("./home.cjs").Home} home the only cluster for which it carries requests
      * @param {() => void} onLost called when no further request can be sent
      */
-    constructor(server: string, security: import("./tls.cjs").Security | undefined, home: import("./home.cjs").Home, onLost: () => void);
+    constructor(server: string, credentials: import("./credentials.cjs").Secrets | undefined, home: import("./home.cjs").Home, onLost: () => void);
     /** Whether requests can be sent. */
     get isOpen(): boolean;
+    /** Whether it is known that no proxy holds back a request until its end. */
+    get isDuplex(): boolean;
     /** Whether it waits for a name server, and keeps the process running meanwhile. */
     get isLookingUp(): boolean;
     /** Whether nothing is left of it. */
@@ -60,13 +62,15 @@ declare class Connection {
      */
     callWaiting(method: string, message: string, timeoutMs: number, outer?: Limit): Promise<any>;
     /**
-     * Starts a scan, whose response is a stream of messages.
+     * Sends a request whose response is a stream of messages.
      * @param {string} method
      * @param {string} message
+     * @param {boolean} isPaced whether each further message needs a further request
      */
-    stream(method: string, message: string): {
+    stream(method: string, message: string, isPaced: boolean): {
         /** The next message. @param {Limit} limit @param {() => void} [onPiece] called when a part of it arrives */
         next: (limit: Limit, onPiece?: () => void) => Promise<any>;
+        send: (/** @type {string} */ further: string) => void;
         close: () => void;
     };
     /** Ends the connection once its requests have their responses, which can say that a write was not applied. */

@@ -1,7 +1,8 @@
 export { readCertificates };
 export { readVariables };
 /**
- * Reads `ca.pem`, `NAME.pem` and `NAME.key` from a folder that `raftmap certs` has written.
+ * Reads `ca.pem`, `NAME.pem` and `NAME.key` from a folder that `raftmap certs` has written. A client that gets these reads the files again
+ * for each new connection.
  * @param {string} folder
  * @param {string} [name] whose certificate to use
  * @returns {{ ca: Uint8Array, certificate: Uint8Array, key: Uint8Array }}

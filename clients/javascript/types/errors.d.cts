@@ -3,6 +3,7 @@ export { NotApplied };
 export { NotFree };
 export { OutcomeUnknown };
 export { RaftmapError };
+export { unlessFailing };
 export type Facts = {
     reason: string;
     code: string;
@@ -73,3 +74,5 @@ declare class DecodeError extends Error {
         cause: unknown;
     });
 }
+/** What a function returns, or nothing if it throws. @template T @param {() => T} action */
+declare function unlessFailing<T>(action: () => T): T | undefined;

@@ -33,5 +33,7 @@ declare class Home {
     successor(round: Sighting[]): Mark | undefined;
     /** Calls `listener` when the client moves to another cluster. Returns what takes that back. @param {() => void} listener */
     onLeft(listener: () => void): () => undefined;
+    /** Ends a call that names revisions of this cluster, if the client has left it. */
+    check(): void;
     leave(): void;
 }

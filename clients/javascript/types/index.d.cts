@@ -49,6 +49,7 @@ export type Codec<V> = import("./typed/coding.cjs").Codec<V>;
 export type KeyRange<K> = import("./typed/coding.cjs").KeyRange<K>;
 export type TypedOptions<V> = import("./typed/coding.cjs").TypedOptions<V>;
 export type TypedMap<K, V> = import("./typed/map.cjs").TypedMap<K, V>;
+export type Transaction = import("./typed/tx.cjs").Transaction;
 export type TypedMirror<K, V> = import("./typed/mirror.cjs").TypedMirror<K, V>;
 export type TypedChange<K, V> = import("./typed/watch.cjs").TypedChange<K, V>;
 export type TypedChanges<K, V> = import("./typed/watch.cjs").TypedChanges<K, V>;

@@ -68,7 +68,7 @@ declare class Lock {
      * @param {CallOptions} [options]
      */
     transact(then: import("./data.cjs").Operation[], options?: CallOptions): Promise<import("./client.cjs").TransactionResult>;
-    /** Lets others have the lock at once. Does nothing if it is lost. @param {CallOptions} [options] */
+    /** Lets others have the lock at once, even if the signal has aborted. Does nothing if it is lost. @param {CallOptions} [options] */
     release(options?: CallOptions): Promise<void>;
     /** For `JSON.stringify`. */
     toJSON(): {

@@ -7,10 +7,10 @@ declare class Network {
     home: Home;
     /**
      * @param {string[]} endpoints
-     * @param {{ security: import("./tls.cjs").Security | undefined, discover: boolean }} options
+     * @param {{ credentials: import("./credentials.cjs").Secrets | undefined, discover: boolean }} options
      */
-    constructor(endpoints: string[], { security, discover }: {
-        security: import("./tls.cjs").Security | undefined;
+    constructor(endpoints: string[], { credentials, discover }: {
+        credentials: import("./credentials.cjs").Secrets | undefined;
         discover: boolean;
     });
     get hasOneMember(): boolean;

@@ -30,4 +30,8 @@ declare class Pipelines {
     call(method: string, request: string, serverMs: number, limit: Limit): Promise<Outcome> | undefined;
     /** Lets the streams end, which a connection that is closing waits for. Later calls are sent alone. */
     end(): void;
+    /** Whether the server has responded to a request that has not ended. */
+    get isAccepted(): boolean;
+    /** Finds out whether the server accepts a stream. */
+    probe(): void;
 }

@@ -2,6 +2,7 @@ export { envelope };
 export { Envelopes };
 export { failureIn };
 export { failureOf };
+export { parseJson };
 export type Failure = {
     reason: string;
     isNotApplied: boolean;
@@ -39,15 +40,17 @@ declare function failureOf({ reason, outcome, code, field, limit, retryAfterMs }
     limit?: string;
     retryAfterMs?: number;
 }): Failure;
-/** A message as it stands in a stream. @param {string} text */
-declare function envelope(text: string): Buffer<ArrayBuffer>;
+/** Nothing if the text is not JSON, like the error page of a proxy. @param {string} text */
+declare function parseJson(text: string): any;
+/** A message as it stands in a stream. @param {string} text @returns {import("./data.cjs").Bytes} */
+declare function envelope(text: string): import("./data.cjs").Bytes;
 /** Reads the messages of a stream, whatever pieces they arrive in. */
 declare class Envelopes {
     #private;
     /** Whether no part of a message is waiting for its rest. */
     get isEmpty(): boolean;
-    /** @param {Buffer} piece */
-    add(piece: Buffer): void;
+    /** @param {Uint8Array} piece */
+    add(piece: Uint8Array): void;
     /** The next message, once all of it has arrived. `isEnd`: it is the last one, and at most has an error. */
     next(): {
         isEnd: boolean;

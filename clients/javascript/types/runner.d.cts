@@ -5,7 +5,7 @@ import { Network } from "./network.cjs";
 import { Sessions } from "./sessions.cjs";
 import { KeyTurns } from "./typed/key-turns.cjs";
 import { Limit, stopOnAbort } from "./waiting.cjs";
-export type CallOptions = import("./client.cjs").CallOptions;
+export type RequestOptions = import("./typed/store.cjs").RequestOptions;
 export type Connection = import("./connection.cjs").Connection;
 export type Message = {
     consistency?: string;
@@ -26,7 +26,7 @@ export type Kind = {
     isAtOnce?: boolean;
     home?: Home;
 };
-/** @typedef {import("./client.cjs").CallOptions} CallOptions */
+/** @typedef {import("./typed/store.cjs").RequestOptions} RequestOptions */
 /** @typedef {import("./connection.cjs").Connection} Connection */
 /**
  * A request of map.proto in JSON. With `waitMs`, the server can take so long to answer. With `text`, it is already encoded.
@@ -63,13 +63,15 @@ declare class Runner {
      */
     waiting: Sessions[];
     keyTurns: KeyTurns;
+    /** The servers at which loops use `Map/Scan`, and until when. @type {Map<string, number>} */
+    unpacedUntil: Map<string, number>;
     /**
      * @param {string[]} endpoints
-     * @param {{ security: import("./tls.cjs").Security | undefined, discover: boolean, timeoutMs: number, attemptTimeoutMs: number }}
-     *   options
+     * @param {{ credentials: import("./credentials.cjs").Secrets | undefined, discover: boolean, timeoutMs: number,
+     *   attemptTimeoutMs: number }} options
      */
-    constructor(endpoints: string[], { security, discover, timeoutMs, attemptTimeoutMs }: {
-        security: import("./tls.cjs").Security | undefined;
+    constructor(endpoints: string[], { credentials, discover, timeoutMs, attemptTimeoutMs }: {
+        credentials: import("./credentials.cjs").Secrets | undefined;
         discover: boolean;
         timeoutMs: number;
         attemptTimeoutMs: number;
@@ -82,22 +84,21 @@ declare class Runner {
      * room: perhaps it waits for another call.
      * @template T
      * @param {Scope} scope
-     * @param {CallOptions} options
+     * @param {RequestOptions} options
      * @param {Kind} kind
      * @param {(call: Call) => Promise<T>} attempt
      * @returns {Promise<T>}
      */
-    run<T>(scope: Scope, options: CallOptions, { isWrite, bytes, waitMs, isAtOnce, home }: Kind, attempt: (call: Call) => Promise<T>): Promise<T>;
+    run<T>(scope: Scope, options: RequestOptions, { isWrite, bytes, waitMs, isAtOnce, home }: Kind, attempt: (call: Call) => Promise<T>): Promise<T>;
+    /**
+     * Lets the signal and `close` stop a limit, and returns what takes that back.
+     * @param {Scope} scope
+     * @param {RequestOptions} options
+     * @param {Limit} limit
+     */
+    enter(scope: Scope, { signal, within }: RequestOptions, limit: Limit): () => void;
     /** One attempt at one server. @param {Call} call @param {string} method @param {Message} message */
     ask(call: Call, method: string, message: Message): Promise<any>;
     /** @param {Connection} connection @param {Call} call @param {string} method @param {Message} message */
     askAt(connection: Connection, { attempts, limit, home }: Call, method: string, message: Message): Promise<any>;
-    /** @param {Call} call @param {Message} message */
-    openScan({ attempts, limit: outer }: Call, message: Message): Promise<{
-        stream: {
-            next: (limit: Limit, onPiece?: (() => void) | undefined) => Promise<any>;
-            close: () => void;
-        };
-        first: any;
-    }>;
 }

@@ -3,13 +3,17 @@ import { Entry } from "./data.cjs";
 export type Page = {
     entries?: import("./data.cjs").EntryMessage[];
 };
-/** @typedef {{ entries?: import("./data.cjs").EntryMessage[] }} Page */
+export type Cursor = {
+    nextPage: () => Promise<Page["entries"]>;
+    beforeEntry: () => Promise<void> | undefined;
+    close: () => void;
+};
 /**
  * The entries of a range, in key order and all at one revision. Iterate over them with `for await`, which loads a page at a time, or
  * `await` them all as an array.
  *
- * If a server fails after the first page, the iteration ends with an error: continue after the last key with a new scan, which is at a
- * later revision. An awaited scan starts again by itself.
+ * A loop may take as long as it needs. If its server fails, it ends with an error, or continues at a later revision with the option
+ * `resume`. An awaited scan starts again by itself.
  * @template [Item=Entry]
  * @implements {AsyncIterable<Item>}
  * @implements {PromiseLike<Item[]>}
@@ -17,10 +21,12 @@ export type Page = {
 declare class Scan<Item = Entry> implements AsyncIterable<Item>, PromiseLike<Item[]> {
     #private;
     /**
-     * @param {() => AsyncIterable<Page>} pages
+     * @param {() => Cursor} loop
      * @param {() => Promise<Page[]>} allPages
      */
-    constructor(pages: () => AsyncIterable<Page>, allPages: () => Promise<Page[]>);
+    constructor(loop: () => Cursor, allPages: () => Promise<Page[]>);
+    /** A scan of no entries. @returns {Scan<never>} */
+    static empty(): Scan<never>;
     /**
      * The same scan with other items.
      * @template Item

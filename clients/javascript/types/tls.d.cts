@@ -1,15 +1,6 @@
 export { readToken };
-export { secure };
-export type Security = {
-    context: import("node:tls").SecureContext;
-    token: string;
-};
-/** @typedef {{ context: import("node:tls").SecureContext, token: string }} Security */
-/**
- * Nothing if connections are not to use TLS.
- * @param {import("./client.cjs").Credentials} credentials
- * @returns {Security | undefined}
- */
-declare function secure({ ca, certificate, key, token }: import("./client.cjs").Credentials): Security | undefined;
+export { secureContext };
+/** @param {(string | undefined)[]} pems the CA, and the client's certificate and key if it has any */
+declare function secureContext([ca, certificate, key]: (string | undefined)[]): import("tls").SecureContext;
 /** @param {string} text */
 declare function readToken(text: string): string;

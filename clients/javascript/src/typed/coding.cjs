@@ -4,8 +4,10 @@
 
 const { isRecord, kindOf } = require("../arguments.cjs");
 const { toBytes } = require("../data.cjs");
-const { DecodeError } = require("../errors.cjs");
-const { exactJson } = require("./exact-json.cjs");
+const { DecodeError, unlessFailing } = require("../errors.cjs");
+const { exactJson, exactText, looseText } = require("./exact-json.cjs");
+const { isSameJson } = require("./json-tree.cjs");
+const { keepFields } = require("./kept-fields.cjs");
 const { KEY_TYPES } = require("./keys.cjs");
 
 /** @typedef {import("../data.cjs").Bytes} Bytes */
@@ -22,7 +24,7 @@ const { KEY_TYPES } = require("./keys.cjs");
 /**
  * @template V
  * @typedef {object} TypedOptions
- * @property {(value: unknown) => V} [parse] Checks each value that is read or written. It returns the value, or throws.
+ * @property {(value: unknown) => V} [parse] Checks each value that is read or written. It returns the value, or throws. A write stores its result.
  * @property {Codec<V>} [codec] How values are stored: as JSON by default.
  */
 
@@ -34,6 +36,12 @@ const { KEY_TYPES } = require("./keys.cjs");
  * @property {K} [after] The keys after this one.
  * @property {K} [end] The keys before this one.
  * @property {K extends string ? string : never} [prefix] The keys that begin with this.
+ */
+
+/**
+ * A value that was read for a change. `before` is that value as this client writes it, if it can.
+ * @template V
+ * @typedef {{ value: V, stored: Bytes, before: Bytes | undefined }} Opened
  */
 
 /** @param {unknown} error */
@@ -71,6 +79,11 @@ class Coding {
     this.#parse = parse;
   }
 
+  /** Whether both make the same of a stored value. @param {Coding<any, any>} other */
+  isLike(other) {
+    return this.#codec === other.#codec && this.#parse === other.#parse;
+  }
+
   /** Some keys and their map, for messages. @param {unknown[]} keys */
   describe(keys) {
     const names = keys.slice(0, 10).map((key) => (typeof key === "string" ? JSON.stringify(key) : `${key}`));
@@ -105,24 +118,55 @@ class Coding {
 
   /** @param {K} key @param {V} value @returns {Bytes} */
   encodeValue(key, value) {
-    try {
-      if (value === undefined) throw new TypeError("undefined stands for a missing key: store null, or delete the key");
-      this.#checked(value);
-      return toBytes(synchronous(this.#codec.encode(value), "encode"), "the result of encode");
-    } catch (cause) {
-      throw new TypeError(`cannot store the value of ${this.describe([key])}: ${reasonOf(cause)}`, { cause });
-    }
+    return this.rewrite(key, value, undefined).bytes;
   }
 
   /** @param {K} key @param {{ value: Bytes }} entry @returns {V} */
   decodeValue(key, entry) {
     try {
-      const value = synchronous(this.#codec.decode(entry.value), "decode");
-      if (value === undefined) throw new TypeError("decode must return the value");
-      return this.#checked(value);
+      return this.#decode(entry.value);
     } catch (cause) {
       const facts = { map: this.#map, storedKey: toBytes(this.encodeKey(key), "a key"), storedValue: entry.value, cause };
       throw new DecodeError(`cannot decode the value of ${this.describe([key])}: ${reasonOf(cause)}`, facts);
+    }
+  }
+
+  /** Decodes a value that may be changed and written back. @param {K} key @param {Bytes} stored @returns {Opened<V>} */
+  open(key, stored) {
+    // A codec may return these bytes as the value, which the function can change.
+    const value = this.decodeValue(key, { value: this.#codec === exactJson ? stored : Buffer.from(stored) });
+    return { value, stored, before: this.#formOf(value) };
+  }
+
+  /** Whether a value was changed in place. @param {Opened<V>} opened */
+  hasChanged({ value, before }) {
+    const now = this.#formOf(value);
+    return now && before ? !now.equals(before) : now !== before;
+  }
+
+  /**
+   * Encodes a value that replaces another, and keeps what the type does not know of that one. Also returns the value as `parse` made it.
+   * @param {K} key
+   * @param {V} value
+   * @param {Opened<V> | undefined} opened
+   * @returns {{ value: V, bytes: Bytes }}
+   */
+  rewrite(key, value, opened) {
+    let encoded;
+    try {
+      encoded = this.#encode(value);
+    } catch (cause) {
+      throw this.#cannotStore(key, cause);
+    }
+    return opened ? { value: encoded.value, bytes: this.merge(key, opened, encoded.bytes) } : encoded;
+  }
+
+  /** @param {K} key @param {Opened<V>} opened @param {Bytes} after the new value, encoded @returns {Bytes} */
+  merge(key, { stored, before }, after) {
+    try {
+      return before ? keepFields({ stored, before, after }, (bytes) => unlessFailing(() => this.#encode(this.#decode(bytes)).bytes)) : after;
+    } catch (cause) {
+      throw this.#cannotStore(key, cause);
     }
   }
 
@@ -130,6 +174,65 @@ class Coding {
   decodeEntry(entry) {
     const key = this.decodeKey(entry);
     return [key, this.decodeValue(key, entry)];
+  }
+
+  /** @param {K} key @param {unknown} cause */
+  #cannotStore(key, cause) {
+    return new TypeError(`cannot store the value of ${this.describe([key])}: ${reasonOf(cause)}`, { cause });
+  }
+
+  /** @param {Bytes} stored */
+  #decode(stored) {
+    const value = synchronous(this.#codec.decode(stored), "decode");
+    if (value === undefined) throw new TypeError("decode must return the value");
+    return this.#checked(value);
+  }
+
+  /** @param {V} value @returns {{ value: V, bytes: Bytes }} */
+  #encode(value) {
+    if (value === undefined) throw new TypeError("undefined stands for a missing key: store null, or delete the key");
+    if (!this.#parse) return { value, bytes: this.#bytesOf(value) };
+    const parsed = this.#checkedForWrite(value);
+    // What `parse` converts in another way, as into an instance of a class, is stored as it was given.
+    const bytes = unlessFailing(() => this.#bytesIfStable(parsed, parsed === value));
+    return bytes ? { value: parsed, bytes } : { value, bytes: this.#bytesOf(value) };
+  }
+
+  /** A `parse` that makes dates of text may not accept dates. @param {V} value */
+  #checkedForWrite(value) {
+    try {
+      return this.#checked(value);
+    } catch (error) {
+      const [given, read] = [/** @type {string[]} */ ([]), /** @type {string[]} */ ([])];
+      const text = this.#codec === exactJson && unlessFailing(() => exactText(value, given));
+      if (!text || given.length === 0) throw error;
+      const parsed = this.#decode(Buffer.from(text));
+      // A field that must be text does not take a date.
+      if (!unlessFailing(() => exactText(parsed, read)) || !given.every((path) => read.includes(path))) throw error;
+      return parsed;
+    }
+  }
+
+  /** The bytes of a result of `parse`, if a read would return the same value. @param {V} parsed @param {boolean} isAsGiven */
+  #bytesIfStable(parsed, isAsGiven) {
+    const [dates, datesAgain] = [/** @type {string[]} */ ([]), /** @type {string[]} */ ([])];
+    const bytes = this.#bytesOf(parsed, dates);
+    if (isAsGiven && dates.length === 0) return bytes;
+    const again = this.#bytesOf(this.#decode(bytes), datesAgain);
+    return isSameJson(bytes, again) && `${dates.sort()}` === `${datesAgain.sort()}` ? bytes : undefined;
+  }
+
+  /** @param {V} value @param {string[]} [dates] see `exactText` */
+  #bytesOf(value, dates) {
+    if (this.#codec === exactJson) return Buffer.from(exactText(value, dates));
+    // A copy, since these bytes may be the value itself, which its owner can change.
+    return Buffer.from(toBytes(synchronous(this.#codec.encode(value), "encode"), "the result of encode"));
+  }
+
+  /** A value as this client writes it. Of one that it cannot write, at least the fields. @param {V} value */
+  #formOf(value) {
+    const loose = () => (this.#codec === exactJson ? Buffer.from(looseText(value)) : undefined);
+    return unlessFailing(() => this.#encode(value).bytes) ?? unlessFailing(loose);
   }
 
   /** @param {V} value @returns {V} */

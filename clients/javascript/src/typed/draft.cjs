@@ -1,13 +1,92 @@
-// One run of the function of `update` or `transact`: from the entries that were read to the transaction that writes its changes.
+// The change of one key in an update or a transaction: from the entry that was read to the conditions and operations that write it.
 
 "use strict";
 
-const { del, hasRevision, keyMessage, put } = require("../data.cjs");
+const { keyMessage } = require("../data.cjs");
 const { synchronous } = require("./coding.cjs");
 
+/** @typedef {import("../data.cjs").Bytes} Bytes */
 /** @typedef {import("../data.cjs").Entry} Entry */
+/** A key of a map, with the key in base64. `name` is unique among all maps. @typedef {{ map: string, key: string, name: string }} Place */
 
-/** Functions are synchronous, so at most one runs. */
+/** @param {string} map @param {string} stored @returns {Place} */
+function placeOf(map, stored) {
+  const key = keyMessage(stored);
+  return { map, key, name: `${key} ${map}` };
+}
+
+class Draft {
+  /** Whether the change depends on the key's entry. */
+  isRead = false;
+  /** @type {Entry | undefined} */
+  entry;
+  /** The value as the function sees it now. @type {Bytes | undefined} */
+  bytes;
+  /** `undefined` keeps the expiry, and `Infinity` removes it. @type {number | undefined} */
+  #ttlMs;
+  /** Whether even an unchanged value is written. */
+  #isSet = false;
+
+  /** A key that is written without being read. @param {Place} place */
+  constructor(place) {
+    this.place = place;
+  }
+
+  /** @param {Entry | undefined} entry */
+  read(entry) {
+    this.isRead = true;
+    this.entry = entry;
+    this.bytes = entry?.value;
+    return this;
+  }
+
+  /** @param {Bytes} bytes @param {number} [ttlMs] */
+  set(bytes, ttlMs) {
+    this.bytes = bytes;
+    this.#ttlMs = ttlMs ?? this.#ttlMs;
+    this.#isSet ||= ttlMs !== undefined;
+  }
+
+  delete() {
+    this.bytes = undefined;
+    this.#ttlMs = Infinity;
+    this.#isSet = true;
+  }
+
+  /** @param {number} ttlMs */
+  expire(ttlMs) {
+    this.#ttlMs = ttlMs;
+  }
+
+  /** Whether there is anything to write. */
+  get isChanged() {
+    const { entry, bytes } = this;
+    if (!bytes) return entry !== undefined || !this.isRead;
+    return this.#ttlMs !== undefined || !entry?.value.equals(bytes);
+  }
+
+  /** The conditions that hold while the key is unchanged, and the operations that write the change. */
+  get changes() {
+    const { place: { key }, entry, bytes } = this;
+    /** @type {object[]} */
+    const conditions = this.isRead ? [{ key, revision: `${entry?.revision ?? 0}` }] : [];
+    if (!this.isChanged) return { conditions, then: [] };
+    if (!bytes) return { conditions, then: [{ delete: key }] };
+    const ttlMs = this.#ttlMs === undefined || this.#ttlMs === Infinity ? undefined : `${Math.ceil(this.#ttlMs)}`;
+    if (!this.#isSet && entry?.value.equals(bytes)) return { conditions, then: [{ extend: { key, ttlMs } }] };
+
+    /** @type {object[]} */
+    const then = [{ put: { key, value: bytes.toString("base64"), ttlMs } }];
+    if (entry && this.#ttlMs === undefined) {
+      // A put removes the expiry. A new expiry keeps the revision, so it needs a condition of its own.
+      conditions.push({ key, expiresAtMs: `${entry.expiresAtMs ?? 0}` });
+      if (entry.expiresAtMs) then.push({ expireAt: { key, timeMs: `${entry.expiresAtMs}` } });
+    }
+    return { conditions, then };
+  }
+}
+
+/** The functions of `update` and of a map's `transact` are synchronous, so at most one runs. */
 let isRunning = false;
 
 /** The function could not wait for such a call, and would start it again at each conflict. @param {string} call */
@@ -15,61 +94,8 @@ function refuseNested(call) {
   if (isRunning) throw new TypeError(`${call} cannot be called in the function of an update or transact: name all keys in one transact`);
 }
 
-/**
- * Runs the function, and returns its result and the operations that write what it changed.
- * @template K, V, R
- * @param {import("./coding.cjs").Coding<K, V>} coding
- * @param {Map<K, string>} keys with their stored form
- * @param {(Entry | undefined)[]} entries one for each key
- * @param {(values: Map<K, V>) => R} change
- */
-function draft(coding, keys, entries, change) {
-  /** @type {Map<K, V>} */
-  const values = new Map();
-  const named = Array.from(keys, ([key, stored], at) => {
-    const entry = entries[at];
-    if (!entry) return { key, stored };
-    const value = coding.decodeValue(key, entry);
-    values.set(key, value);
-    return { key, stored, entry, before: encodedAgain(coding, key, value) };
-  });
-
-  const result = run(change, values);
-  for (const key of values.keys()) {
-    if (!keys.has(key)) throw new TypeError(`the function set ${coding.describe([key])}, which is not among the keys of the transaction`);
-  }
-
-  /** @type {object[]} */
-  const operations = [];
-  for (const { key, stored, entry, before } of named) {
-    const after = values.has(key) ? coding.encodeValue(key, /** @type {V} */ (values.get(key))) : undefined;
-    if (!after && entry) operations.push(del(stored));
-    if (!after || before?.equals(after)) continue;
-    operations.push(put(stored, after));
-    // A put removes the expiry.
-    if (entry?.expiresAtMs) operations.push({ expireAt: { key: keyMessage(stored), timeMs: `${entry.expiresAtMs}` } });
-  }
-  return { result, operations };
-}
-
-/**
- * A value that was read, as this client writes it: another client may have written it with other spaces or escapes.
- * @template K, V
- * @param {import("./coding.cjs").Coding<K, V>} coding
- * @param {K} key
- * @param {V} value
- */
-function encodedAgain(coding, key, value) {
-  try {
-    // A copy, since the bytes of a codec may be the value itself, which the function can change.
-    return Buffer.from(coding.encodeValue(key, value));
-  } catch {
-    return undefined; // the function can still replace it
-  }
-}
-
 /** @template T, R @param {(values: T) => R} change @param {T} values */
-function run(change, values) {
+function runFunction(change, values) {
   isRunning = true;
   try {
     return synchronous(change(values), "the function of an update or transact");
@@ -78,18 +104,7 @@ function run(change, values) {
   }
 }
 
-/**
- * The conditions that hold while the keys are unchanged. A new expiry keeps the revision, so it needs conditions of its own.
- * @param {string[]} keys as they are stored
- * @param {(Entry | undefined)[]} entries one for each key
- */
-function unchanged(keys, entries) {
-  return {
-    revisions: keys.map((key, at) => hasRevision(key, entries[at]?.revision ?? 0n)),
-    expiries: keys.flatMap((key, at) => (entries[at] ? [{ key: keyMessage(key), expiresAtMs: `${entries[at].expiresAtMs ?? 0}` }] : [])),
-  };
-}
-
-exports.draft = draft;
+exports.Draft = Draft;
+exports.placeOf = placeOf;
 exports.refuseNested = refuseNested;
-exports.unchanged = unchanged;
+exports.runFunction = runFunction;

@@ -3,6 +3,7 @@
 "use strict";
 
 const { isUtf8 } = require("node:buffer");
+const { isDate, isMap, isSet } = require("node:util").types;
 const { kindOf } = require("../arguments.cjs");
 
 const DEPTH_MAX = 500;
@@ -24,32 +25,58 @@ function isPlain(value) {
 /**
  * The first part of a value that would not come back from JSON as it is.
  * @param {any} value
- * @param {number} depth
- * @returns {{ what: string, path: string } | undefined}
+ * @param {(string | number)[]} path to the value. If there is a flaw, it ends as the path to that.
+ * @param {string[] | undefined} dates collects the paths of dates. Without it, a date is a flaw.
+ * @returns {string | undefined}
  */
-function flawIn(value, depth) {
+function flawIn(value, path, dates) {
   if (value === null || typeof value === "boolean") return undefined;
-  if (typeof value === "number") return Number.isFinite(value) ? undefined : { what: `${value}`, path: "" };
-  if (typeof value === "string") return value.isWellFormed() ? undefined : { what: "half of a surrogate pair", path: "" };
+  if (typeof value === "number") return Number.isFinite(value) ? undefined : `${value}`;
+  if (typeof value === "string") return value.isWellFormed() ? undefined : "half of a surrogate pair";
   const isArray = Array.isArray(value);
-  if (!isArray && (typeof value !== "object" || !isPlain(value))) return { what: kindOf(value), path: "" };
-  if (depth > DEPTH_MAX) throw new TypeError(`it contains itself, or has more than ${DEPTH_MAX} levels`);
+  if (!isArray && (typeof value !== "object" || !isPlain(value))) {
+    if (!isDate(value)) return kindOf(value);
+    if (Number.isNaN(value.getTime())) return "an invalid Date";
+    return dates?.push(JSON.stringify(path)) ? undefined : "a Date";
+  }
+  if (path.length > DEPTH_MAX) throw new TypeError(`it contains itself, or has more than ${DEPTH_MAX} levels`);
   for (const name of isArray ? value.keys() : Object.keys(value)) {
-    const flaw = flawIn(name, depth) ?? flawIn(value[name], depth + 1);
-    if (flaw) return { what: flaw.what, path: `${isArray ? `[${name}]` : `.${name}`}${flaw.path}` };
+    if (!isArray && value[name] === undefined) continue;
+    path.push(name);
+    const flaw = flawIn(name, path, dates) ?? flawIn(value[name], path, dates);
+    if (flaw) return flaw;
+    path.pop();
   }
   return undefined;
 }
 
+/** The JSON of a value. With `dates`, it may have dates: they become ISO text, and their paths are added. @param {unknown} value @param {string[]} [dates] */
+function exactText(value, dates) {
+  /** @type {(string | number)[]} */
+  const path = [];
+  const flaw = flawIn(value, path, dates);
+  if (flaw) {
+    const place = path.map((name) => (typeof name === "number" ? `[${name}]` : `.${name}`)).join("");
+    const advice = flaw === "a Date" ? "pass a parse function that turns its ISO text back into a Date, such as z.coerce.date()" : "convert it";
+    throw new TypeError(`JSON cannot hold ${flaw}${place && ` (at value${place})`}: ${advice}, or use a codec`);
+  }
+  const text = JSON.stringify(value);
+  // The digits of such a number are rounded. With an exponent, other languages do not take them for an exact integer.
+  return MAYBE_LARGE.test(text) ? text.replace(TOKENS, (token) => (isUnsafeInteger(token) ? Number(token).toExponential() : token)) : text;
+}
+
+/** JSON that shows the fields of any value, such as an instance of a class. It is for comparisons, and is not stored. @param {unknown} value */
+function looseText(value) {
+  return JSON.stringify(value, (_, part) => {
+    if (isMap(part)) return Object.fromEntries(part);
+    if (isSet(part)) return [...part];
+    return typeof part === "bigint" ? `${part}` : part;
+  });
+}
+
 /** @type {import("./coding.cjs").Codec<any>} */
 const exactJson = {
-  encode(value) {
-    const flaw = flawIn(value, 0);
-    if (flaw) throw new TypeError(`JSON cannot hold ${flaw.what}${flaw.path && ` (at value${flaw.path})`}: convert it, or use a codec`);
-    const text = JSON.stringify(value);
-    // The digits of such a number are rounded. With an exponent, other languages do not take them for an exact integer.
-    return MAYBE_LARGE.test(text) ? text.replace(TOKENS, (token) => (isUnsafeInteger(token) ? Number(token).toExponential() : token)) : text;
-  },
+  encode: (value) => exactText(value),
 
   decode(stored) {
     const text = stored.toString();
@@ -65,3 +92,5 @@ const exactJson = {
 };
 
 exports.exactJson = exactJson;
+exports.exactText = exactText;
+exports.looseText = looseText;

@@ -3,12 +3,56 @@
 "use strict";
 
 const { Failed } = require("../attempts.cjs");
-const { NotApplied, RaftmapError } = require("../errors.cjs");
+const { RaftmapError } = require("../errors.cjs");
 const { Patience } = require("../patience.cjs");
 const { Limit, Room, stopOnAbort } = require("../waiting.cjs");
 
+/** @typedef {import("./draft.cjs").Place} Place */
+/** `lastOwner`: whoever joined last. @typedef {{ room: Room, calls: number, lastOwner?: object }} Queue */
+
+/** The place of one call in the queues of its keys. */
+class Ticket {
+  #queues;
+  #onLeft;
+  #held = 0;
+  #isLeft = false;
+
+  /** @param {Queue[]} queues @param {() => void} onLeft */
+  constructor(queues, onLeft) {
+    this.#queues = queues;
+    this.#onLeft = onLeft;
+    while (!this.isHeld && queues[this.#held].room.takeAtOnce(1)) this.#held += 1;
+  }
+
+  /** The number of keys. */
+  get size() {
+    return this.#queues.length;
+  }
+
+  /** Whether the call has its turn for all keys. */
+  get isHeld() {
+    return this.#held === this.size;
+  }
+
+  /** @param {Limit} limit */
+  async wait(limit) {
+    while (!this.isHeld) {
+      const { room } = this.#queues[this.#held];
+      await room.take(1, limit);
+      if (this.#isLeft) return room.give(1);
+      this.#held += 1;
+    }
+  }
+
+  leave() {
+    this.#isLeft = true;
+    for (const { room } of this.#queues.slice(0, this.#held)) room.give(1);
+    this.#onLeft();
+  }
+}
+
 class KeyTurns {
-  /** Only the keys that calls hold or wait for. @type {Map<string, { room: Room, calls: number }>} */
+  /** Only the keys that calls hold or wait for. @type {Map<string, Queue>} */
   #queues = new Map();
   #patience = new Patience("earlier updates of the same keys");
 
@@ -17,30 +61,44 @@ class KeyTurns {
     return this.#queues.size;
   }
 
+  /** Whether a call holds this key or waits for it. @param {Place} place */
+  isBusy({ name }) {
+    return this.#queues.has(name);
+  }
+
+  /** The owner of the last ticket for this key. @param {Place} place */
+  lastOwner({ name }) {
+    return this.#queues.get(name)?.lastOwner;
+  }
+
+  /** @param {Place[]} places each once @param {object} [owner] */
+  join(places, owner) {
+    // In one order for all calls, so that none wait for each other.
+    const names = places.map(({ name }) => name).sort();
+    const queues = names.map((name) => {
+      /** @type {Queue} */
+      const queue = this.#queues.get(name) ?? { room: new Room(1), calls: 0 };
+      this.#queues.set(name, queue);
+      queue.calls += 1;
+      queue.lastOwner = owner;
+      return queue;
+    });
+    return new Ticket(queues, () => queues.forEach((queue, at) => --queue.calls === 0 && this.#queues.delete(names[at])));
+  }
+
   /**
-   * Runs an action when the earlier ones for its keys have ended.
+   * Runs an action when the earlier ones for its keys have ended. It waits as long as the servers answer those.
    * @template T
-   * @param {string} map
-   * @param {string[]} keys as they are stored, each once
+   * @param {Place[]} places each once
    * @param {{ timeoutMs: number, signal?: AbortSignal }} options
    * @param {(leftMs: number) => Promise<T>} action `leftMs`: the timeout, less the time that it has waited while no server answered
    */
-  async run(map, keys, { timeoutMs, signal }, action) {
-    // In one order for all calls, so that none wait for each other.
-    const names = keys.map((key) => JSON.stringify([map, key])).sort();
-    const queues = names.map((name) => this.#join(name));
-    let held = 0;
+  async run(places, { timeoutMs, signal }, action) {
+    const ticket = this.join(places);
     try {
-      while (held < queues.length && queues[held].room.takeAtOnce(1)) held += 1;
-      const leftMs = held === queues.length ? timeoutMs : await this.#wait(timeoutMs, signal, async (limit) => {
-        for (; held < queues.length; held += 1) await queues[held].room.take(1, limit);
-      });
-      return await this.#act(action, leftMs);
+      return await this.#act(action, ticket.isHeld ? timeoutMs : await this.#wait(ticket, timeoutMs, signal));
     } finally {
-      queues.forEach((queue, at) => {
-        if (at < held) queue.room.give(1);
-        if (--queue.calls === 0) this.#queues.delete(names[at]);
-      });
+      ticket.leave();
     }
   }
 
@@ -49,26 +107,17 @@ class KeyTurns {
     this.#patience.answered();
   }
 
-  /** @param {string} name */
-  #join(name) {
-    const queue = this.#queues.get(name) ?? { room: new Room(1), calls: 0 };
-    this.#queues.set(name, queue);
-    queue.calls += 1;
-    return queue;
-  }
-
-  /** @param {number} timeoutMs @param {AbortSignal | undefined} signal @param {(limit: Limit) => Promise<void>} take */
-  async #wait(timeoutMs, signal, take) {
+  /** @param {Ticket} ticket @param {number} timeoutMs @param {AbortSignal | undefined} signal */
+  async #wait(ticket, timeoutMs, signal) {
     const limit = new Limit(Infinity, "stop");
     const ignoreSignal = signal && stopOnAbort(limit, signal);
     try {
-      const leftMs = await this.#patience.wait(take(limit), timeoutMs, limit);
+      const leftMs = await this.#patience.wait(ticket.wait(limit), timeoutMs, limit);
       // Otherwise, each of thousands of calls would still try for a moment.
       if (leftMs <= 0) throw new Failed(`no server has answered the earlier updates of the same keys for ${timeoutMs} ms`);
       return leftMs;
     } catch (error) {
-      const { message, facts } = /** @type {Failed} */ (error);
-      throw new NotApplied({ ...facts, reason: message, attempts: 0, isFinal: false });
+      throw /** @type {Failed} */ (error).toError();
     } finally {
       ignoreSignal?.();
     }
@@ -88,3 +137,4 @@ class KeyTurns {
 }
 
 exports.KeyTurns = KeyTurns;
+exports.Ticket = Ticket;

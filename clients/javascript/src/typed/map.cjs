@@ -3,25 +3,49 @@
 "use strict";
 
 const { kindOf, requireOptions } = require("../arguments.cjs");
-const { CALL_OPTIONS, READ_OPTIONS, extend, keyMessage, positive, present } = require("../data.cjs");
+const { CALL_OPTIONS, READ_OPTIONS, absent, extend, keyMessage, positive, present, put } = require("../data.cjs");
 const { Scan } = require("../scan.cjs");
-const { refuseNested } = require("./draft.cjs");
+const { Batch } = require("./batch.cjs");
+const { placeOf, refuseNested, runFunction } = require("./draft.cjs");
 const { TypedMirror } = require("./mirror.cjs");
+const { isUnsupported, needsUpgrade } = require("./store.cjs");
 const { transact } = require("./updates.cjs");
 const { TypedWatch } = require("./watch.cjs");
 
 /** @typedef {import("../client.cjs").CallOptions} CallOptions */
+/** @typedef {import("../client.cjs").PutOptions} PutOptions */
 /** @typedef {import("../client.cjs").ReadOptions} ReadOptions */
 /** @typedef {Omit<import("../client.cjs").ScanOptions, "keysOnly">} RangeOptions */
 /** @template K @typedef {import("./coding.cjs").KeyRange<K>} KeyRange */
+/** @template K @typedef {KeyRange<K> & RangeOptions} LoopOptions */
 /** A result that is no promise. @template R @typedef {R extends PromiseLike<unknown> ? never : R} Synchronous */
 
 const SET_OPTIONS = ["ttlMs", ...CALL_OPTIONS];
-const RANGE_OPTIONS = ["limit", "reverse", ...READ_OPTIONS];
+const RANGE_OPTIONS = ["limit", "reverse", "resume", ...READ_OPTIONS];
+const BOUNDS = ["prefix", "start", "after", "end"];
 
 /** @param {unknown} given @param {string} call */
 function requireFunction(given, call) {
   if (typeof given !== "function") throw new TypeError(`${call} needs a function, not ${kindOf(given)}`);
+}
+
+/** @param {unknown} keys @param {string} call */
+function requireKeys(keys, call) {
+  if (!Array.isArray(keys)) throw new TypeError(`${call} needs an array of keys, not ${kindOf(keys)}`);
+}
+
+/**
+ * Checks the options of a loop, and separates its range from the rest.
+ * @template K
+ * @param {string} call
+ * @param {ArrayLike<unknown>} given the arguments of that call
+ * @param {number} at the position of the options
+ * @param {LoopOptions<K> | undefined} options
+ */
+function splitBounds(call, given, at, options) {
+  requireOptions(call, given, at, RANGE_OPTIONS, BOUNDS);
+  const { prefix, start, after, end, ...others } = options ?? {};
+  return { range: { prefix, start, after, end }, others };
 }
 
 /** @param {number | undefined} ttlMs */
@@ -44,6 +68,11 @@ class TypedMap {
     this.#coding = coding;
   }
 
+  /** For transactions. @template K, V @param {TypedMap<K, V>} map */
+  static partsOf(map) {
+    return { source: map.#source, coding: map.#coding };
+  }
+
   /**
    * Returns the value of a key, or `undefined` if the key does not exist.
    * @param {K} key
@@ -52,14 +81,40 @@ class TypedMap {
    */
   async get(key, options = {}) {
     requireOptions("get(key, options)", arguments, 1, READ_OPTIONS);
+    if (key === "") return await this.#absent(key, undefined);
     // The most frequent call skips the client, which would check the options again and decode the whole entry.
     const { entry } = (await this.#source.calls.get(keyMessage(this.#coding.encodeKey(key)), options)).results[0];
     return entry ? this.#coding.decodeValue(key, { value: Buffer.from(entry.value ?? "", "base64") }) : undefined;
   }
 
+  /**
+   * Returns the values of several keys, all at one revision: for each key its value, or `undefined` if the key does not exist.
+   * @param {readonly K[]} keys
+   * @param {ReadOptions} [options]
+   * @returns {Promise<(V | undefined)[]>}
+   */
+  async getMany(keys, options) {
+    requireOptions("getMany(keys, options)", arguments, 1, READ_OPTIONS);
+    requireKeys(keys, "getMany(keys, options)");
+    const named = Array.from(keys);
+    const entries = await this.#client.getMany(named.map((key) => this.#coding.encodeKey(key)).filter(Boolean), options);
+    let at = 0;
+    return named.map((key) => {
+      const entry = key === "" ? undefined : entries[at++];
+      return entry && this.#coding.decodeValue(key, entry);
+    });
+  }
+
+  /** The servers store no empty key, and refuse to look for one. @template T @param {K} key @param {T} answer */
+  #absent(key, answer) {
+    this.#coding.encodeKey(key);
+    return this.#source.calls.answer(answer);
+  }
+
   /** Returns whether a key exists, with any value. @param {K} key @param {ReadOptions} [options] */
   async has(key, options) {
     requireOptions("has(key, options)", arguments, 1, READ_OPTIONS);
+    if (key === "") return await this.#absent(key, false);
     return (await this.#client.get(this.#coding.encodeKey(key), options)) !== undefined;
   }
 
@@ -67,16 +122,31 @@ class TypedMap {
    * Sets a key. Without `ttlMs`, it does not expire, even if it did before.
    * @param {K} key
    * @param {V} value
-   * @param {import("../client.cjs").PutOptions} [options]
+   * @param {PutOptions} [options]
    */
   async set(key, value, options) {
     requireOptions("set(key, value, options)", arguments, 2, SET_OPTIONS);
     await this.#client.put(this.#coding.encodeKey(key), this.#coding.encodeValue(key, value), options && { ...options, ttlMs: expiry(options.ttlMs) });
   }
 
+  /**
+   * Sets a key unless it exists, and returns whether it did. An existing key keeps its value and its expiry.
+   * @param {K} key
+   * @param {V} value
+   * @param {PutOptions} [options]
+   */
+  async setIfAbsent(key, value, options) {
+    requireOptions("setIfAbsent(key, value, options)", arguments, 2, SET_OPTIONS);
+    const { ttlMs, ...others } = options ?? {};
+    const stored = this.#coding.encodeKey(key);
+    const operation = put(stored, this.#coding.encodeValue(key, value), { ttlMs: expiry(ttlMs) });
+    return (await this.#client.transact([absent(stored)], [operation], [], others)).succeeded;
+  }
+
   /** Deletes a key and returns whether it existed. @param {K} key @param {CallOptions} [options] */
   async delete(key, options) {
     requireOptions("delete(key, options)", arguments, 1, CALL_OPTIONS);
+    if (key === "") return await this.#absent(key, false);
     return await this.#client.delete(this.#coding.encodeKey(key), options);
   }
 
@@ -86,41 +156,50 @@ class TypedMap {
     await this.#client.clear(options);
   }
 
-  /** Counts the keys, which reads all of them. @param {ReadOptions} [options] */
-  async size(options) {
+  /** Returns the number of keys, which the server counts. @param {ReadOptions} [options] */
+  async size(options = {}) {
     requireOptions("size(options)", arguments, 0, READ_OPTIONS);
-    const keys = this.#client.scan("", { ...options, keysOnly: true })[Symbol.asyncIterator]();
-    let count = 0;
-    while (!(await keys.next()).done) count += 1;
-    return count;
+    return await this.#source.calls.count(options);
   }
 
-  /** Returns the keys, like `entries`. @param {RangeOptions} [options] @returns {Scan<K>} */
+  /** Returns the keys, like `entries`. @param {LoopOptions<K>} [options] @returns {Scan<K>} */
   keys(options) {
-    requireOptions("keys(options)", arguments, 0, RANGE_OPTIONS);
-    return Scan.decoded(this.#client.scan("", { ...options, keysOnly: true }), (entry) => this.#coding.decodeKey(entry));
+    const { range, others } = splitBounds("keys(options)", arguments, 0, options);
+    return this.#scan(range, { ...others, keysOnly: true }, (entry) => this.#coding.decodeKey(entry));
   }
 
-  /** Returns the values, like `entries`. @param {RangeOptions} [options] @returns {Scan<V>} */
+  /** Returns the values, like `entries`. @param {LoopOptions<K>} [options] @returns {Scan<V>} */
   values(options) {
-    requireOptions("values(options)", arguments, 0, RANGE_OPTIONS);
-    return Scan.decoded(this.#client.scan("", options), (entry) => this.#coding.decodeEntry(entry)[1]);
+    const { range, others } = splitBounds("values(options)", arguments, 0, options);
+    return this.#scan(range, others, (entry) => this.#coding.decodeEntry(entry)[1]);
   }
 
   /**
    * Returns the keys with their values, in key order and all at one revision. `for await` loads a page at a time; `await` returns an array.
-   * @param {RangeOptions} [options]
+   * @param {LoopOptions<K>} [options]
    * @returns {Scan<[K, V]>}
    */
   entries(options) {
-    requireOptions("entries(options)", arguments, 0, RANGE_OPTIONS);
-    return this.range({}, options);
+    const { range, others } = splitBounds("entries(options)", arguments, 0, options);
+    return this.range(range, others);
   }
 
   /** Returns some keys with their values, like `entries`. @param {KeyRange<K>} range @param {RangeOptions} [options] @returns {Scan<[K, V]>} */
   range(range, options) {
     requireOptions("range({ start, end }, options)", arguments, 1, RANGE_OPTIONS);
-    return Scan.decoded(this.#client.scan(this.#coding.encodeRange(range), options), (entry) => this.#coding.decodeEntry(entry));
+    return this.#scan(range, options, (entry) => this.#coding.decodeEntry(entry));
+  }
+
+  /**
+   * @template Item
+   * @param {KeyRange<K>} range
+   * @param {import("../client.cjs").ScanOptions | undefined} options
+   * @param {(entry: import("../data.cjs").Entry) => Item} decode
+   * @returns {Scan<Item>}
+   */
+  #scan(range, options, decode) {
+    const bounds = this.#coding.encodeRange(range);
+    return options?.limit === 0 ? Scan.empty() : Scan.decoded(this.#client.scan(bounds, options), decode);
   }
 
   /** @returns {AsyncGenerator<[K, V], void, undefined>} */
@@ -131,59 +210,84 @@ class TypedMap {
   /**
    * Calls a function for each entry, in key order. If it returns a promise, the next entry waits for that.
    * @param {(value: V, key: K, map: TypedMap<K, V>) => unknown} visit
-   * @param {RangeOptions} [options]
+   * @param {LoopOptions<K>} [options]
    */
   async forEach(visit, options) {
-    requireOptions("forEach(function, options)", arguments, 1, RANGE_OPTIONS);
+    const { range, others } = splitBounds("forEach(function, options)", arguments, 1, options);
     requireFunction(visit, "forEach");
-    for await (const [key, value] of this.entries(options)) await visit(value, key, this);
+    for await (const [key, value] of this.range(range, others)) await visit(value, key, this);
   }
 
   /**
    * Replaces the value of a key with what a function makes of it, and returns the new value. This is atomic, and applied once. The key keeps
-   * its expiry.
+   * the fields that the map's type does not know, and its expiry unless `ttlMs` is given.
    * @param {K} key
    * @param {(value: V | undefined) => V} change It runs again after a conflict, and must not be async.
-   * @param {CallOptions} [options]
+   * @param {PutOptions} [options]
    * @returns {Promise<V>}
    */
   update(key, change, options) {
     refuseNested("update");
-    return this.#transact("update(key, function, options)", arguments, [key], options, (values) => {
-      const value = change(values.get(key));
-      if (value === undefined) throw new TypeError("the function of update must return the new value; to delete a key, use transact");
-      values.set(key, value);
-      return value;
+    return this.#update(arguments, key, change, options);
+  }
+
+  /** @param {ArrayLike<unknown>} given @param {K} key @param {(value: V | undefined) => V} change @param {PutOptions | undefined} options */
+  async #update(given, key, change, options) {
+    requireOptions("update(key, function, options)", given, 2, SET_OPTIONS);
+    requireFunction(change, "update(key, function, options)");
+    const { calls, name, timeoutMs } = this.#source;
+    const coding = this.#coding;
+    return await Batch.update(placeOf(name, coding.encodeKey(key)), {
+      calls,
+      options: { ...options, timeoutMs: options?.timeoutMs ?? timeoutMs },
+      describe: () => coding.describe([key]),
+      apply(stored) {
+        const opened = stored && coding.open(key, stored);
+        const value = runFunction(change, opened?.value);
+        if (value === undefined) throw new TypeError("the function of update must return the new value; to delete a key, use transact");
+        return coding.rewrite(key, value, opened);
+      },
     });
   }
 
   /**
    * Passes a `Map` with those of the keys that exist to a function, writes what the function has changed in it, and returns its result. This
-   * is atomic, and applied once. The keys keep their expiry. If the function throws, nothing is written.
+   * is atomic, and applied once. If the function throws, nothing is written.
    * @template R
    * @param {readonly K[]} keys
    * @param {(values: Map<K, V>) => Synchronous<R>} change It runs again after a conflict, and must not be async.
-   * @param {CallOptions} [options]
+   * @param {PutOptions} [options] `ttlMs` is for each key that the function sets or changes. Without it, the keys keep their expiry.
    * @returns {Promise<R>}
    */
   transact(keys, change, options) {
     refuseNested("transact");
-    return this.#transact("transact(keys, function, options)", arguments, keys, options, change);
+    return this.#transact(arguments, keys, change, options);
+  }
+
+  /** @template R @param {ArrayLike<unknown>} given @param {readonly K[]} keys @param {(values: Map<K, V>) => R} change @param {PutOptions | undefined} options */
+  async #transact(given, keys, change, options) {
+    const call = "transact(keys, function, options)";
+    requireOptions(call, given, 2, SET_OPTIONS);
+    requireFunction(change, call);
+    requireKeys(keys, call);
+    return await transact(this.#source, this.#coding, Array.from(keys), change, options ?? {});
   }
 
   /**
-   * @template R
-   * @param {string} call
-   * @param {ArrayLike<any>} given the arguments of that call
-   * @param {readonly K[]} keys
-   * @param {CallOptions | undefined} options
-   * @param {(values: Map<K, V>) => R} change
+   * Returns in how many milliseconds a key expires, by the cluster's clock: `Infinity` if never, and `undefined` if the key does not exist.
+   * @param {K} key
+   * @param {CallOptions} [options]
+   * @returns {Promise<number | undefined>}
    */
-  async #transact(call, given, keys, options, change) {
-    requireOptions(call, given, 2, CALL_OPTIONS);
-    requireFunction(given[1], call);
-    if (!Array.isArray(keys)) throw new TypeError(`${call} needs an array of keys, not ${kindOf(keys)}`);
-    return await transact(this.#source, this.#coding, Array.from(keys), change, options ?? {});
+  async ttlMs(key, options = {}) {
+    requireOptions("ttlMs(key, options)", arguments, 1, CALL_OPTIONS);
+    if (key === "") return await this.#absent(key, undefined);
+    const { calls, name } = this.#source;
+    const maps = [{ map: name, keys: [keyMessage(this.#coding.encodeKey(key))] }];
+    const { results: [{ entry }], clusterTimeMs = 0 } = await calls.inMap("").read("Transactions/Get", { maps }, options).catch((error) => {
+      throw isUnsupported(error) ? needsUpgrade(error, "reading the remaining time of a key needs") : error;
+    });
+    return entry && (entry.expiresAtMs ? Math.max(0, entry.expiresAtMs - clusterTimeMs) : Infinity);
   }
 
   /**
@@ -196,6 +300,7 @@ class TypedMap {
     requireOptions("expire(key, ttlMs, options)", arguments, 2, CALL_OPTIONS);
     const stored = this.#coding.encodeKey(key);
     const operation = extend(stored, { ttlMs: expiry(positive("ttlMs", ttlMs)) });
+    if (key === "") return await this.#absent(key, false);
     return (await this.#client.transact([present(stored)], [operation], [], options)).succeeded;
   }
 

@@ -1,8 +1,19 @@
 // A typed map never changes a key or a value silently.
 
 import assert from "node:assert/strict";
+import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { Coding } from "../../src/typed/coding.cjs";
+import { keepFields } from "../../src/typed/kept-fields.cjs";
+
+const shared = (name) => JSON.parse(readFileSync(new URL(`../../../../tests/typed/${name}.json`, import.meta.url), "utf8"));
+
+/** What an update with these options writes. */
+function updated(options, stored, change) {
+  const coding = new Coding("m", options);
+  const opened = coding.open("k", Buffer.from(stored));
+  return `${coding.rewrite("k", change(opened.value), opened).bytes}`;
+}
 
 const json = new Coding("m", {});
 const decode = (stored, coding = json) => coding.decodeValue("k", { key: Buffer.from("k"), value: Buffer.from(stored) });
@@ -14,11 +25,10 @@ test("what JSON would change is refused, with its place", () => {
     [undefined, /undefined stands for a missing key/],
     [{ a: [1, { b: NaN }] }, /cannot hold NaN \(at value\.a\[1\]\.b\)/],
     [-Infinity, /-Infinity/],
-    [{ a: undefined }, /undefined \(at value\.a\)/],
     [new Array(1), /undefined \(at value\[0\]\)/],
     [new Map([[1, 2]]), /a Map/],
     [[new Set()], /a Set/],
-    [new Date(), /a Date/],
+    [new Date(), /a Date: pass a parse function/],
     [Buffer.of(1), /a Buffer/],
     [new (class User {})(), /a User/],
     [Object.create({ inherited: 1 }), /an object/],
@@ -31,7 +41,7 @@ test("what JSON would change is refused, with its place", () => {
   ]) {
     assert.throws(() => json.encodeValue("k", value), (error) => error instanceof TypeError && /"k" in the map "m"/.test(error.message) && reason.test(error.message));
   }
-  assert.equal(`${json.encodeValue("k", Object.assign(Object.create(null), { a: -0 }))}`, '{"a":0}');
+  assert.equal(`${json.encodeValue("k", Object.assign(Object.create(null), { a: -0, b: undefined }))}`, '{"a":0}');
 });
 
 test("numbers are exact, or an error", () => {
@@ -69,4 +79,66 @@ test("a key of another type is refused", () => {
     assert.throws(() => new Coding("m", { keys }).encodeKey(key), reason);
   }
   assert.throws(() => json.decodeKey({ key: Buffer.of(0xff) }), /not UTF-8/);
+});
+
+test("a write stores the result of parse, if that reads back as it is", () => {
+  class User {}
+  for (const [parse, value, stored] of [
+    [({ name, id = 7 }) => ({ name, id }), { name: "Ann", password: "secret" }, '{"name":"Ann","id":7}'],
+    [(user) => Object.assign(new User(), user), { name: "Ann" }, '{"name":"Ann"}'],
+    [(cents) => cents / 100, 500, "500"],
+  ]) {
+    assert.equal(`${new Coding("m", { parse }).encodeValue("k", value)}`, stored);
+  }
+});
+
+test("a date is stored only if parse makes a date of its text", () => {
+  const only = (test, convert) => ({ at }) => (test(at) ? { at: convert(at) } : assert.fail("another type"));
+  const [isText, isDate, same, toDate] = [(at) => typeof at === "string", (at) => at instanceof Date, (at) => at, (at) => new Date(at)];
+  const encode = (parse, at = new Date(0)) => `${new Coding("m", { parse }).encodeValue("k", { at })}`;
+  for (const parse of [only(Boolean, toDate), only(isText, toDate)]) assert.equal(encode(parse), '{"at":"1970-01-01T00:00:00.000Z"}');
+  for (const parse of [only(isDate, same), only(Boolean, same)]) assert.throws(() => encode(parse), /a Date \(at value\.at\): pass a parse/);
+  assert.throws(() => encode(only(isText, same)), /another type/);
+  assert.throws(() => encode(only(Boolean, toDate), new Date(NaN)), /an invalid Date/);
+});
+
+test("unknown fields are kept or refused as in the other languages", () => {
+  for (const { name, written, ...values } of shared("kept-fields").cases) {
+    const [stored, before, after] = [values.stored, values.before, values.after].map((value) => Buffer.from(JSON.stringify(value)));
+    const merge = () => JSON.parse(keepFields({ stored, before, after }, () => undefined));
+    if (written) assert.deepEqual(merge(), written, name);
+    else assert.throws(merge, /value.*\.\w is unknown to this map's type.*add the field/, name);
+  }
+});
+
+test("an update keeps unknown fields with any type, but no alias of a known one", () => {
+  class Counter {
+    constructor({ n }) {
+      this.n = n;
+    }
+  }
+  const codec = { encode: JSON.stringify, decode: (bytes) => ({ n: JSON.parse(bytes).n }) };
+  const next = ({ n }) => ({ n: n + 1 });
+  for (const [options, stored, written, change = next] of [
+    [{ parse: ({ n }) => ({ n }) }, '{ "__proto__": {"a": "}\\""}, "n": 1 }', '{"n":2,"__proto__":{"a":"}\\""}}'],
+    [{ parse: (value) => new Counter(value) }, '{"n":1,"x":1.0}', '{"n":2,"x":1.0}'],
+    [{ codec }, '{"n":1,"id":18446744073709551615}', '{"n":2,"id":18446744073709551615}'],
+    [{ parse: ({ count, n }) => ({ n: count ?? n }) }, '{"count":1,"x":0}', '{"n":2,"x":0}'],
+    [{ parse: ({ set }) => ({ set: set.toSorted() }) }, '{"set":[2,1],"x":0}', '{"set":[2],"x":0}', ({ set }) => ({ set: set.slice(1) })],
+  ]) {
+    assert.equal(updated(options, stored, change), written);
+  }
+  const sorted = { parse: (items) => items.map(({ n }) => ({ n })).sort((a, b) => a.n - b.n) };
+  assert.throws(() => updated(sorted, '[{"n":2,"x":2},{"n":1,"x":1}]', (items) => items.slice(1)), /"k" in the map "m": value\[0\]\.x is unknown/);
+});
+
+test("the everyday values of other languages survive an update", () => {
+  const { values, other_forms: others } = shared("everyday");
+  for (const { kind, stored } of [...values, ...others, { stored: "1.0" }]) {
+    const withDates = (record) => ({ ...record, it: /^(date|.*datetime)$/.test(kind) ? new Date(record.it) : record.it });
+    for (const options of [{}, { parse: withDates }, { parse: ({ n }) => ({ n }) }]) {
+      assert.equal(updated(options, `{"n":1,"it":${stored}}`, (record) => ({ ...record, n: 2 })), `{"n":2,"it":${stored}}`);
+    }
+    assert.equal(updated({}, `[{"n":1,"it":${stored}}]`, ([record]) => [{ ...record, n: 2 }]), `[{"n":2,"it":${stored}}]`);
+  }
 });

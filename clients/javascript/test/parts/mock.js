@@ -6,6 +6,16 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 const ENTRY = { key: "YQ==", value: "MQ==", revision: "5" };
 
+const CODES = { INVALID: 1, OVERLOADED: 3, DEADLINE: 6, UNSUPPORTED: 18 };
+
+/** An answer that is a `Failure` with the outcome NOT_APPLIED. */
+export class Refusal {
+  constructor(code, field = "") {
+    const value = Buffer.concat([Buffer.of(0x10, 1, 0x20, CODES[code], 0x2a, field.length), Buffer.from(field)]).toString("base64");
+    this.details = [{ type: "raftmap.v1.Failure", value }];
+  }
+}
+
 /** What it answers unless a test says something else. A function gets the request. `undefined`: no answer. */
 const ANSWERS = {
   Members: { term: "1" },
@@ -18,6 +28,7 @@ const ANSWERS = {
   Txn: { revision: "5", succeeded: true, results: [{}] },
   Scan: { revision: "5", entries: [ENTRY], done: true },
   WatchPage: { through: "5", reset: true },
+  Hold: new Refusal("UNSUPPORTED"),
 };
 
 /** @param {string} text */
@@ -43,6 +54,10 @@ export async function startMock(context, { delayMs = 0, ...changes } = {}) {
     stream.on("error", () => {});
     const method = headers[":path"].split("/").pop();
     if (method === "Pipeline") return; // like a proxy that waits for the end of a request
+    if (method === "Read") { // like a released server
+      stream.respond({ ":status": 200 });
+      return stream.end(envelope(JSON.stringify({ error: new Refusal("UNSUPPORTED") }), 2));
+    }
     const pieces = [];
     for await (const piece of stream) pieces.push(piece);
     const body = Buffer.concat(pieces);
@@ -51,7 +66,7 @@ export async function startMock(context, { delayMs = 0, ...changes } = {}) {
     const answer = typeof answers[method] === "function" ? answers[method](request) : answers[method];
     if (delayMs > 0 && method !== "Members") await sleep(delayMs);
     if (answer === undefined || stream.destroyed) return;
-    stream.respond({ ":status": 200 });
+    stream.respond({ ":status": answer instanceof Refusal ? 400 : 200 });
     const text = JSON.stringify(answer);
     stream.end(method === "Scan" ? Buffer.concat([envelope(text), envelope("{}", 2)]) : text);
   });

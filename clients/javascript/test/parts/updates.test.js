@@ -3,14 +3,22 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { NotApplied } from "../../src/errors.cjs";
 import { Client } from "../../src/index.js";
-import { Coding } from "../../src/typed/coding.cjs";
+import { placeOf } from "../../src/typed/draft.cjs";
 import { KeyTurns } from "../../src/typed/key-turns.cjs";
-import { endsSeries, transact } from "../../src/typed/updates.cjs";
-import { startMock } from "./mock.js";
+import { endsSeries } from "../../src/typed/rounds.cjs";
+import { Refusal, startMock } from "./mock.js";
 
 const increment = (count = 0) => count + 1;
+
+async function start(context, answers) {
+  const mock = await startMock(context, answers);
+  const client = new Client(mock.address, { timeoutMs: 60_000 });
+  context.after(() => client.close());
+  await client.put("a", "1");
+  const sent = (name) => mock.requests.filter(({ method }) => method === name).map(({ request }) => request);
+  return { client, map: client.typed("stock"), sent };
+}
 
 test("series of attempts get longer", () => {
   assert.deepEqual(Array.from({ length: 20 }, (_, at) => at + 1).filter(endsSeries), [2, 5, 9, 14, 20]);
@@ -19,7 +27,7 @@ test("series of attempts get longer", () => {
 test("calls for the same keys in another order do not block each other, and leave nothing behind", async () => {
   const turns = new KeyTurns();
   const ran = [];
-  const run = (map, keys) => turns.run(map, keys, { timeoutMs: 60_000 }, async () => {
+  const run = (map, keys) => turns.run(keys.map((key) => placeOf(map, key)), { timeoutMs: 60_000 }, async () => {
     ran.push(`${map}:${keys}`);
     await nextTurn();
   });
@@ -27,34 +35,67 @@ test("calls for the same keys in another order do not block each other, and leav
   assert.deepEqual([ran, turns.size], [["m:a", "n:a", "m:a,b", "m:b,a"], 0]);
 });
 
-test("conflicts that last for the timeout end as not applied", async () => {
-  const client = { getMany: async () => [undefined], transact: () => nextTurn({ succeeded: false, entries: [undefined] }) };
-  const source = { client, pin: () => ({ client }), name: "stock", timeoutMs: 50, turns: new KeyTurns() };
+test("conflicts that last for the timeout end as not applied, also if the servers have no turns", async (context) => {
+  const { map, sent } = await start(context, { Txn: { revision: "5", results: [{}] } });
   const error = { name: "NotApplied", isFinal: false, message: /other writers kept changing "a" in the map "stock"/ };
-  await assert.rejects(transact(source, new Coding("stock", {}), ["a"], (values) => values.set("a", 1), {}), error);
+  await Promise.all([
+    assert.rejects(map.transact(["a"], (values) => values.set("a", 2), { timeoutMs: 2000 }), error),
+    assert.rejects(map.update("b", increment, { timeoutMs: 2000 }), { ...error, message: /other writers kept changing "b"/ }),
+  ]);
+  assert.equal(sent("Hold").length, 2);
 });
 
-test("a server that knows no conditions on the expiry gets none", async () => {
-  const sent = [];
-  const client = {
-    getMany: async () => [{ value: Buffer.from("1"), revision: 5n }],
-    async transact(conditions) {
-      sent.push(conditions.length);
-      if (conditions.some((condition) => "expiresAtMs" in condition)) throw new NotApplied({ code: "INVALID", field: "conditions.expected" });
-      return { succeeded: true };
-    },
-  };
-  const source = { client, pin: () => ({ client }), name: "", timeoutMs: 60_000, turns: new KeyTurns() };
-  await transact(source, new Coding("", {}), ["a"], (values) => values.clear(), {});
-  assert.deepEqual(sent, [2, 1]);
+test("a server that knows no conditions on the expiry gets none", async (context) => {
+  const Txn = ({ conditions }) => (conditions.length > 1 ? new Refusal("INVALID", "conditions.expected") : { revision: "6", succeeded: true });
+  const { map, sent } = await start(context, { Txn });
+  assert.equal(await map.update("a", increment), 2);
+  assert.deepEqual(sent("Txn").map(({ conditions }) => conditions.length), [2, 1]);
 });
 
-test("updates that wait while no write is answered fail together, not one timeout after the other", async (context) => {
-  const mock = await startMock(context, { Txn: undefined });
-  const client = new Client(mock.address, { timeoutMs: 60_000 });
-  context.after(() => client.close());
-  await client.put("a", "1");
-  const results = await Promise.allSettled(Array.from({ length: 100 }, () => client.typed("").update("a", increment, { timeoutMs: 300 })));
+test("calls that wait while no write is answered fail together, not one timeout after the other", async (context) => {
+  const { map } = await start(context, { Txn: undefined });
+  const results = await Promise.allSettled(Array.from({ length: 100 }, () => map.transact(["a"], (values) => values.clear(), { timeoutMs: 300 })));
   assert.ok(results.every(({ status }) => status === "rejected"));
   assert.match(`${results.at(-1).reason}`, /^NotApplied: .*earlier updates of the same keys/);
+});
+
+test("each update of a batch keeps its own timeout and signal, and they include the wait", async (context) => {
+  const { map, sent } = await start(context, { Txn: undefined });
+  const abort = new AbortController();
+  const [brief, patient] = [map.update("a", increment, { timeoutMs: 2000 }), map.update("a", increment, { signal: abort.signal })];
+  await assert.rejects(brief, { name: "OutcomeUnknown" });
+  const never = () => assert.fail("it has not had its turn");
+  await assert.rejects(map.update("a", never, { timeoutMs: 50 }), { name: "NotApplied", message: /"a" in the map "stock" did not finish within 50 ms/ });
+  abort.abort();
+  await assert.rejects(patient, { name: "OutcomeUnknown", cause: abort.signal.reason });
+  assert.equal(atob(sent("Txn")[0].then[0].put.value), "3");
+});
+
+test("an update that joins after the read is not answered from that read", async (context) => {
+  let revision = 0;
+  const { map } = await start(context, { Get: () => ({ results: [{ entry: { key: "YQ==", value: btoa(++revision), revision: `${revision}` } }] }) });
+  const [, late] = await Promise.all([1, 2].map(() => map.update("a", (count) => count)));
+  assert.ok(late > 1);
+});
+
+test("the time of an update does not run while its read waits for other calls of the client", async (context) => {
+  const { client, map } = await start(context, { delayMs: 200 });
+  const others = Array.from({ length: 2400 }, () => client.get("other"));
+  assert.equal(await map.update("a", increment, { timeoutMs: 2000 }), 2);
+  await Promise.all(others);
+});
+
+test("a write that was held back for a turn is sent again with a new sequence", async (context) => {
+  const answers = [{ revision: "5" }, new Refusal("OVERLOADED"), new Refusal("OVERLOADED", "turn"), { revision: "6" }];
+  const { client, sent } = await start(context, { Put: () => answers.shift() });
+  await client.put("a", "2");
+  assert.deepEqual(sent("Put").map(({ session }) => session.sequence), ["1", "2", "2", "3"]);
+});
+
+test("a transaction takes a turn after two conflicts, and ends it if it does not commit", async (context) => {
+  const holds = [new Refusal("DEADLINE"), { revision: "5", results: [{}], turn: "9" }];
+  const { client, map, sent } = await start(context, { Commit: { revision: "5" }, Hold: () => holds.shift() });
+  const own = new Error("it is gone");
+  await assert.rejects(client.transact(async (tx) => tx.set(map, "a", 1 + (await tx.get(map, "a") ?? await Promise.reject(own)))), own);
+  assert.deepEqual([sent("Commit").length, sent("Commit").at(-1)], [3, { turn: "9" }]);
 });

@@ -2,7 +2,7 @@
 
 import {
   absent, type Change, Client, type ClientOptions, type Codec, DecodeError, del, type Entry, get, hasRevision, type Lock, NotApplied, put,
-  readCertificates, type Scan, type TypedMap,
+  readCertificates, type Scan, type Transaction, type TransactionResult, type TypedMap,
 } from "raftmap";
 
 const options: ClientOptions = { ...readCertificates("certs", "app"), timeoutMs: 5000 };
@@ -78,7 +78,27 @@ for await (const { changes } of users.watch({ start: 5 }, { after: 5n })) {
   }
 }
 is<User | undefined>()((await users.mirror()).get(1));
+is<(User | undefined)[]>()(await users.getMany([1, 2]));
+is<boolean>()(await stock.setIfAbsent("apples", 1, { ttlMs: 5 }));
+is<number | undefined>()(await stock.ttlMs("apples"));
+is<string[]>()(await stock.keys({ prefix: "a", reverse: true, resume: true }));
+is<TransactionResult>()(await client.transact([], []));
 
+const sell = async (tx: Transaction, item: string) => tx.set(stock, item, (await tx.get(stock, item) ?? 0) - 1, { ttlMs: 5 });
+is<User | undefined>()(await client.transact(async (tx) => {
+  await sell(tx, "apples");
+  is<(number | undefined)[]>()(await tx.getMany(stock, ["a"]));
+  // @ts-expect-error: a value of another type
+  tx.set(stock, "apples", "3");
+  // @ts-expect-error: the key may be missing
+  tx.set(stock, "apples", await tx.get(stock, "pears"));
+  // @ts-expect-error: a key of another type
+  tx.delete(users, "1");
+  return tx.get(users, 1);
+}, { timeoutMs: 5 }));
+
+// @ts-expect-error: integer keys have no prefix
+users.keys({ prefix: "1" });
 // @ts-expect-error: a value of another type
 await stock.set("apples", "3");
 // @ts-expect-error: a key of another type

@@ -12,7 +12,7 @@ export type Codec<V> = {
 };
 export type TypedOptions<V> = {
     /**
-     * Checks each value that is read or written. It returns the value, or throws.
+     * Checks each value that is read or written. It returns the value, or throws. A write stores its result.
      */
     parse?: (value: unknown) => V;
     /**
@@ -38,6 +38,11 @@ export type KeyRange<K> = {
      */
     prefix?: K extends string ? string : never;
 };
+export type Opened<V> = {
+    value: V;
+    stored: Bytes;
+    before: Bytes | undefined;
+};
 /**
  * Returns what a function of the user has returned, unless that is a promise.
  * @template T
@@ -52,6 +57,8 @@ declare class Coding<K, V> {
     constructor(map: string, { keys, codec, parse }: TypedOptions<V> & {
         keys?: keyof typeof KEY_TYPES;
     });
+    /** Whether both make the same of a stored value. @param {Coding<any, any>} other */
+    isLike(other: Coding<any, any>): boolean;
     /** Some keys and their map, for messages. @param {unknown[]} keys */
     describe(keys: unknown[]): string;
     /** @param {K} key */
@@ -68,6 +75,23 @@ declare class Coding<K, V> {
     decodeValue(key: K, entry: {
         value: Bytes;
     }): V;
+    /** Decodes a value that may be changed and written back. @param {K} key @param {Bytes} stored @returns {Opened<V>} */
+    open(key: K, stored: Bytes): Opened<V>;
+    /** Whether a value was changed in place. @param {Opened<V>} opened */
+    hasChanged({ value, before }: Opened<V>): boolean;
+    /**
+     * Encodes a value that replaces another, and keeps what the type does not know of that one. Also returns the value as `parse` made it.
+     * @param {K} key
+     * @param {V} value
+     * @param {Opened<V> | undefined} opened
+     * @returns {{ value: V, bytes: Bytes }}
+     */
+    rewrite(key: K, value: V, opened: Opened<V> | undefined): {
+        value: V;
+        bytes: Bytes;
+    };
+    /** @param {K} key @param {Opened<V>} opened @param {Bytes} after the new value, encoded @returns {Bytes} */
+    merge(key: K, { stored, before }: Opened<V>, after: Bytes): Bytes;
     /** @param {Entry} entry @returns {[K, V]} */
     decodeEntry(entry: Entry): [K, V];
 }

@@ -1,30 +1,46 @@
-export { draft };
+export { Draft };
+export { placeOf };
 export { refuseNested };
-export { unchanged };
+export { runFunction };
+export type Bytes = import("../data.cjs").Bytes;
 export type Entry = import("../data.cjs").Entry;
+export type Place = {
+    map: string;
+    key: string;
+    name: string;
+};
+/** @typedef {import("../data.cjs").Bytes} Bytes */
+/** @typedef {import("../data.cjs").Entry} Entry */
+/** A key of a map, with the key in base64. `name` is unique among all maps. @typedef {{ map: string, key: string, name: string }} Place */
+/** @param {string} map @param {string} stored @returns {Place} */
+declare function placeOf(map: string, stored: string): Place;
+declare class Draft {
+    #private;
+    place: Place;
+    /** Whether the change depends on the key's entry. */
+    isRead: boolean;
+    /** @type {Entry | undefined} */
+    entry: Entry | undefined;
+    /** The value as the function sees it now. @type {Bytes | undefined} */
+    bytes: Bytes | undefined;
+    /** A key that is written without being read. @param {Place} place */
+    constructor(place: Place);
+    /** @param {Entry | undefined} entry */
+    read(entry: Entry | undefined): this;
+    /** @param {Bytes} bytes @param {number} [ttlMs] */
+    set(bytes: Bytes, ttlMs?: number): void;
+    delete(): void;
+    /** @param {number} ttlMs */
+    expire(ttlMs: number): void;
+    /** Whether there is anything to write. */
+    get isChanged(): boolean;
+    /** The conditions that hold while the key is unchanged, and the operations that write the change. */
+    get changes(): {
+        conditions: object[];
+        then: object[];
+    };
+}
 /** The function could not wait for such a call, and would start it again at each conflict. @param {string} call */
 declare function refuseNested(call: string): void;
-/**
- * Runs the function, and returns its result and the operations that write what it changed.
- * @template K, V, R
- * @param {import("./coding.cjs").Coding<K, V>} coding
- * @param {Map<K, string>} keys with their stored form
- * @param {(Entry | undefined)[]} entries one for each key
- * @param {(values: Map<K, V>) => R} change
- */
-declare function draft<K, V, R>(coding: import("./coding.cjs").Coding<K, V>, keys: Map<K, string>, entries: (Entry | undefined)[], change: (values: Map<K, V>) => R): {
-    result: R;
-    operations: object[];
-};
-/**
- * The conditions that hold while the keys are unchanged. A new expiry keeps the revision, so it needs conditions of its own.
- * @param {string[]} keys as they are stored
- * @param {(Entry | undefined)[]} entries one for each key
- */
-declare function unchanged(keys: string[], entries: (Entry | undefined)[]): {
-    revisions: import("../data.cjs").Condition[];
-    expiries: {
-        key: string;
-        expiresAtMs: string;
-    }[];
-};
+/** @template T, R @param {(values: T) => R} change @param {T} values */
+declare function runFunction<T, R>(change: (values: T) => R, values: T): R;

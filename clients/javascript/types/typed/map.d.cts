@@ -3,9 +3,11 @@ import { Scan } from "../scan.cjs";
 import { TypedMirror } from "./mirror.cjs";
 import { TypedWatch } from "./watch.cjs";
 export type CallOptions = import("../client.cjs").CallOptions;
+export type PutOptions = import("../client.cjs").PutOptions;
 export type ReadOptions = import("../client.cjs").ReadOptions;
 export type RangeOptions = Omit<import("../client.cjs").ScanOptions, "keysOnly">;
 export type KeyRange<K> = import("./coding.cjs").KeyRange<K>;
+export type LoopOptions<K> = KeyRange<K> & RangeOptions;
 export type Synchronous<R> = R extends PromiseLike<unknown> ? never : R;
 /**
  * A map of the cluster with keys of the type `K` and values of the type `V`. It has the methods of `Map` as async calls, and keeps its keys
@@ -16,6 +18,11 @@ declare class TypedMap<K, V> {
     #private;
     /** @param {import("./updates.cjs").Source} source @param {import("./coding.cjs").Coding<K, V>} coding */
     constructor(source: import("./updates.cjs").Source, coding: import("./coding.cjs").Coding<K, V>);
+    /** For transactions. @template K, V @param {TypedMap<K, V>} map */
+    static partsOf<K, V>(map: TypedMap<K, V>): {
+        source: import("./updates.cjs").Source;
+        coding: import("./coding.cjs").Coding<K, V>;
+    };
     /**
      * Returns the value of a key, or `undefined` if the key does not exist.
      * @param {K} key
@@ -23,31 +30,45 @@ declare class TypedMap<K, V> {
      * @returns {Promise<V | undefined>}
      */
     get(key: K, options?: ReadOptions): Promise<V | undefined>;
+    /**
+     * Returns the values of several keys, all at one revision: for each key its value, or `undefined` if the key does not exist.
+     * @param {readonly K[]} keys
+     * @param {ReadOptions} [options]
+     * @returns {Promise<(V | undefined)[]>}
+     */
+    getMany(keys: readonly K[], options?: ReadOptions): Promise<(V | undefined)[]>;
     /** Returns whether a key exists, with any value. @param {K} key @param {ReadOptions} [options] */
     has(key: K, options?: ReadOptions): Promise<boolean>;
     /**
      * Sets a key. Without `ttlMs`, it does not expire, even if it did before.
      * @param {K} key
      * @param {V} value
-     * @param {import("../client.cjs").PutOptions} [options]
+     * @param {PutOptions} [options]
      */
-    set(key: K, value: V, options?: import("../client.cjs").PutOptions): Promise<void>;
+    set(key: K, value: V, options?: PutOptions): Promise<void>;
+    /**
+     * Sets a key unless it exists, and returns whether it did. An existing key keeps its value and its expiry.
+     * @param {K} key
+     * @param {V} value
+     * @param {PutOptions} [options]
+     */
+    setIfAbsent(key: K, value: V, options?: PutOptions): Promise<boolean>;
     /** Deletes a key and returns whether it existed. @param {K} key @param {CallOptions} [options] */
     delete(key: K, options?: CallOptions): Promise<boolean>;
     /** Deletes all keys at once. @param {CallOptions} [options] */
     clear(options?: CallOptions): Promise<void>;
-    /** Counts the keys, which reads all of them. @param {ReadOptions} [options] */
+    /** Returns the number of keys, which the server counts. @param {ReadOptions} [options] */
     size(options?: ReadOptions): Promise<number>;
-    /** Returns the keys, like `entries`. @param {RangeOptions} [options] @returns {Scan<K>} */
-    keys(options?: RangeOptions): Scan<K>;
-    /** Returns the values, like `entries`. @param {RangeOptions} [options] @returns {Scan<V>} */
-    values(options?: RangeOptions): Scan<V>;
+    /** Returns the keys, like `entries`. @param {LoopOptions<K>} [options] @returns {Scan<K>} */
+    keys(options?: LoopOptions<K>): Scan<K>;
+    /** Returns the values, like `entries`. @param {LoopOptions<K>} [options] @returns {Scan<V>} */
+    values(options?: LoopOptions<K>): Scan<V>;
     /**
      * Returns the keys with their values, in key order and all at one revision. `for await` loads a page at a time; `await` returns an array.
-     * @param {RangeOptions} [options]
+     * @param {LoopOptions<K>} [options]
      * @returns {Scan<[K, V]>}
      */
-    entries(options?: RangeOptions): Scan<[K, V]>;
+    entries(options?: LoopOptions<K>): Scan<[K, V]>;
     /** Returns some keys with their values, like `entries`. @param {KeyRange<K>} range @param {RangeOptions} [options] @returns {Scan<[K, V]>} */
     range(range: KeyRange<K>, options?: RangeOptions): Scan<[K, V]>;
     /** @returns {AsyncGenerator<[K, V], void, undefined>} */
@@ -55,28 +76,35 @@ declare class TypedMap<K, V> {
     /**
      * Calls a function for each entry, in key order. If it returns a promise, the next entry waits for that.
      * @param {(value: V, key: K, map: TypedMap<K, V>) => unknown} visit
-     * @param {RangeOptions} [options]
+     * @param {LoopOptions<K>} [options]
      */
-    forEach(visit: (value: V, key: K, map: TypedMap<K, V>) => unknown, options?: RangeOptions): Promise<void>;
+    forEach(visit: (value: V, key: K, map: TypedMap<K, V>) => unknown, options?: LoopOptions<K>): Promise<void>;
     /**
      * Replaces the value of a key with what a function makes of it, and returns the new value. This is atomic, and applied once. The key keeps
-     * its expiry.
+     * the fields that the map's type does not know, and its expiry unless `ttlMs` is given.
      * @param {K} key
      * @param {(value: V | undefined) => V} change It runs again after a conflict, and must not be async.
-     * @param {CallOptions} [options]
+     * @param {PutOptions} [options]
      * @returns {Promise<V>}
      */
-    update(key: K, change: (value: V | undefined) => V, options?: CallOptions): Promise<V>;
+    update(key: K, change: (value: V | undefined) => V, options?: PutOptions): Promise<V>;
     /**
      * Passes a `Map` with those of the keys that exist to a function, writes what the function has changed in it, and returns its result. This
-     * is atomic, and applied once. The keys keep their expiry. If the function throws, nothing is written.
+     * is atomic, and applied once. If the function throws, nothing is written.
      * @template R
      * @param {readonly K[]} keys
      * @param {(values: Map<K, V>) => Synchronous<R>} change It runs again after a conflict, and must not be async.
-     * @param {CallOptions} [options]
+     * @param {PutOptions} [options] `ttlMs` is for each key that the function sets or changes. Without it, the keys keep their expiry.
      * @returns {Promise<R>}
      */
-    transact<R>(keys: readonly K[], change: (values: Map<K, V>) => Synchronous<R>, options?: CallOptions): Promise<R>;
+    transact<R>(keys: readonly K[], change: (values: Map<K, V>) => Synchronous<R>, options?: PutOptions): Promise<R>;
+    /**
+     * Returns in how many milliseconds a key expires, by the cluster's clock: `Infinity` if never, and `undefined` if the key does not exist.
+     * @param {K} key
+     * @param {CallOptions} [options]
+     * @returns {Promise<number | undefined>}
+     */
+    ttlMs(key: K, options?: CallOptions): Promise<number | undefined>;
     /**
      * Lets a key expire `ttlMs` milliseconds from now, or never with `Infinity`. Returns whether the key exists.
      * @param {K} key

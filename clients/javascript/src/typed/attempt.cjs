@@ -1,0 +1,131 @@
+// One run of the function of `client.transact`: orders its steps, and decides whether its result counts.
+
+"use strict";
+
+const { setImmediate: nextTurn } = require("node:timers/promises");
+const { Slot } = require("./slot.cjs");
+
+const USED_LATE = "tx was used after the function of the transaction had returned: await everything that uses it";
+
+/** @typedef {import("./draft.cjs").Place} Place */
+/** @typedef {import("./slot.cjs").Typed} Typed */
+
+const ignore = () => {};
+
+class Attempt {
+  #snapshot;
+  /** By the name of the place. @type {Map<string, Slot>} */
+  #slots = new Map();
+  /** @type {Set<Promise<unknown>>} */
+  #pending = new Set();
+  /** `returned`: the steps that the function did not await are still running. @type {"running" | "returned" | "threw" | "finished"} */
+  #state = "running";
+  /** Why the attempt does not count, whatever the function makes of it. @type {{ error: unknown } | undefined} */
+  #doom;
+
+  /** @param {import("./snapshot.cjs").Snapshot} snapshot */
+  constructor(snapshot) {
+    this.#snapshot = snapshot;
+  }
+
+  /** The keys that the function has used so far. */
+  get slots() {
+    return [...this.#slots.values()];
+  }
+
+  /**
+   * Runs the function, and returns its result and its changes.
+   * @template R
+   * @param {() => R} change
+   */
+  async run(change) {
+    let result;
+    try {
+      result = await change();
+    } catch (error) {
+      this.#state = "threw";
+      throw this.fail(error);
+    }
+    this.#state = "returned";
+    await Promise.all(this.#pending);
+    // Whatever continues after a forgotten `await` does so now, and not after the commit.
+    await nextTurn();
+    if (this.#doom) throw this.#doom.error;
+    this.#state = "finished";
+    return { result, drafts: this.slots.map((slot) => slot.finish()).filter(({ place, bytes }) => place.key || bytes) };
+  }
+
+  /** Dooms the attempt, and returns the first reason for that. @param {unknown} error */
+  fail(error) {
+    return (this.#doom ??= { error }).error;
+  }
+
+  /** Throws if the function has ended, and its changes were taken. */
+  checkInUse() {
+    if (this.#state === "finished") throw new TypeError(USED_LATE);
+    // An error here would reach nobody, so the call fails instead.
+    if (this.#state === "returned") this.fail(new TypeError(USED_LATE));
+  }
+
+  /** Runs a step once the key is read, and the steps before it have run. @template T @param {Place} place @param {Typed} typed @param {(slot: Slot) => T} step */
+  async read(place, typed, step) {
+    if (this.#doom) throw this.#doom.error;
+    const slot = this.#slot(place, typed);
+    if (!slot.isKnown) {
+      slot.isKnown = slot.wasRead = true;
+      // The servers store no empty key.
+      if (place.key) this.#track(slot, this.#snapshot.get(place).then((entry) => slot.draft.read(entry), (error) => this.fail(error)));
+    }
+    return slot.pending ? await this.#after(slot, step) : step(slot);
+  }
+
+  /** Runs a step at once, unless the key is being read. @param {Place} place @param {Typed} typed @param {(slot: Slot) => void} step */
+  write(place, typed, step) {
+    if (this.#doom) return;
+    const slot = this.#slot(place, typed);
+    slot.isKnown = true;
+    if (slot.pending) this.#after(slot, step).catch((error) => this.fail(error));
+    else step(slot);
+  }
+
+  /**
+   * The promise that the function gets for a step, which it may never await. If the attempt is doomed after the function has returned,
+   * that promise stays pending: an error would end an async function that nobody awaits, and with it the process.
+   * @template T
+   * @param {Promise<T>} step
+   * @returns {Promise<T>}
+   */
+  handOut(step) {
+    const promise = step.catch((error) => (this.#doom && this.#state === "returned" ? new Promise(ignore) : Promise.reject(error)));
+    promise.catch(ignore);
+    return promise;
+  }
+
+  /** @param {Place} place @param {Typed} typed */
+  #slot(place, typed) {
+    const slot = this.#slots.get(place.name) ?? new Slot(place, typed);
+    this.#slots.set(place.name, slot);
+    return slot;
+  }
+
+  /** @template T @param {Slot} slot @param {(slot: Slot) => T} step */
+  #after(slot, step) {
+    const done = Promise.resolve(slot.pending).then(() => {
+      if (this.#doom) throw this.#doom.error;
+      return step(slot);
+    });
+    this.#track(slot, done.catch(ignore));
+    return done;
+  }
+
+  /** @param {Slot} slot @param {Promise<unknown>} step which never rejects */
+  #track(slot, step) {
+    const pending = slot.pending = step.then(() => {
+      this.#pending.delete(pending);
+      if (slot.pending === pending) slot.pending = undefined;
+    });
+    this.#pending.add(pending);
+  }
+}
+
+exports.Attempt = Attempt;

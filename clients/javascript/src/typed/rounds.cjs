@@ -1,0 +1,122 @@
+// How an update of one map reads and writes, and what it does after each conflict.
+
+"use strict";
+
+const { performance } = require("node:perf_hooks");
+const { setTimeout: sleep } = require("node:timers/promises");
+const { Draft } = require("./draft.cjs");
+const { Store, isUnsupported, timedOut } = require("./store.cjs");
+
+/** After this many conflicts, a call asks the leader for a turn. */
+const CONFLICTS_BEFORE_TURN = 2;
+
+// The longest pause after conflicts: in round trips, and as a share of the timeout.
+const PAUSE_ROUND_TRIPS = 64;
+const PAUSE_SHARE = 0.1;
+
+/** @typedef {import("./store.cjs").RequestOptions & { timeoutMs: number }} Options */
+
+/**
+ * Whether a call pauses after this many conflicts, if the servers have no turns. It makes 2 attempts in a row, then 3, then 4. An attempt
+ * that follows a conflict at once needs no read, so it beats new calls, and a longer series beats shorter ones.
+ * @param {number} conflicts
+ */
+function endsSeries(conflicts) {
+  let end = 2;
+  for (let length = 3; end < conflicts; length += 1) end += length;
+  return end === conflicts;
+}
+
+class Rounds {
+  #calls;
+  #store;
+  #places;
+  /** What the last conflict has returned. @type {(import("../data.cjs").Entry | undefined)[] | undefined} */
+  #entries;
+  #hasTurns = true;
+  /** The shortest one, because others may include an election. */
+  #roundTripMs = Infinity;
+  /** Since the last write. */
+  conflicts = 0;
+
+  /** @param {import("./store.cjs").Requests} calls @param {import("./draft.cjs").Place[]} places */
+  constructor(calls, places) {
+    this.#calls = calls;
+    this.#store = new Store(calls);
+    this.#places = places;
+  }
+
+  /** A draft for each key. @param {Options} options */
+  async read(options) {
+    const entries = await this.#read(options);
+    return this.#places.map((place, at) => new Draft(place).read(entries[at]));
+  }
+
+  /** @param {Options} options @returns {Promise<(import("../data.cjs").Entry | undefined)[]>} */
+  async #read(options) {
+    const known = this.#entries;
+    this.#entries = undefined;
+    const isContended = this.conflicts >= CONFLICTS_BEFORE_TURN;
+    try {
+      if (isContended && this.#hasTurns) return (await this.#store.hold(this.#places, options)).entries;
+      if (isContended && endsSeries(this.conflicts)) {
+        await sleep(Math.random() * Math.min(PAUSE_ROUND_TRIPS * this.#roundTripMs, PAUSE_SHARE * options.timeoutMs));
+      } else if (known) {
+        return known;
+      }
+      return (await this.#store.read(this.#places, options)).entries;
+    } catch (error) {
+      if (isContended && this.#hasTurns && isUnsupported(error)) this.#hasTurns = false;
+      else if (!this.#store.moveAfter(error)) throw error;
+      return await this.#read(options);
+    }
+  }
+
+  /**
+   * Writes the changes unless there is a conflict, and returns whether it did.
+   * @param {Draft[]} drafts
+   * @param {Options} options With only the rest of its timeout, a call with many conflicts would end with an unknown outcome.
+   * @param {boolean} [mayBeOld] whether a caller came after the read, so that the entries need a check even if nothing is written
+   */
+  async write(drafts, options, mayBeOld = false) {
+    const sent = performance.now();
+    try {
+      const succeeded = await this.#write(drafts, options, mayBeOld);
+      this.#calls.keyTurns.answered();
+      this.#roundTripMs = Math.min(this.#roundTripMs, performance.now() - sent);
+      this.conflicts = succeeded ? 0 : this.conflicts + 1;
+      return succeeded;
+    } catch (error) {
+      if (this.#store.moveAfter(error)) return false;
+      throw error;
+    } finally {
+      await this.release();
+    }
+  }
+
+  /** @param {Draft[]} drafts @param {Options} options @param {boolean} mayBeOld */
+  async #write(drafts, options, mayBeOld) {
+    if (!drafts.some((draft) => draft.isChanged)) {
+      if (!mayBeOld) return true;
+      const { entries } = await this.#store.read(this.#places, options);
+      return drafts.every(({ entry }, at) => entry?.revision === entries[at]?.revision);
+    }
+    if (this.#store.hasTurn) return await this.#store.commit(drafts, options);
+    const { succeeded, entries } = await this.#store.commitInMap(drafts, options);
+    if (!succeeded) this.#entries = entries;
+    return succeeded;
+  }
+
+  /** The round ends without a write. */
+  release() {
+    return this.#store.release();
+  }
+}
+
+/** @param {string} keys @param {number} conflicts @param {number} timeoutMs */
+const tooBusy = (keys, conflicts, timeoutMs) => timedOut(`other writers kept changing ${keys}; gave up after ${conflicts} conflicts in ${timeoutMs} ms`);
+
+exports.CONFLICTS_BEFORE_TURN = CONFLICTS_BEFORE_TURN;
+exports.endsSeries = endsSeries;
+exports.Rounds = Rounds;
+exports.tooBusy = tooBusy;

@@ -1,0 +1,139 @@
+// What the function of `client.transact` gets.
+
+"use strict";
+
+const { kindOf, refuseMore, requireOptions } = require("../arguments.cjs");
+const { positive } = require("../data.cjs");
+const { placeOf } = require("./draft.cjs");
+const { TypedMap } = require("./map.cjs");
+
+/** The map alone decides on the types of keys and values. @template T @typedef {[T][T extends unknown ? 0 : never]} Given */
+
+/**
+ * Reads and writes single keys of typed maps. Reads see one consistent state, and the transaction's own writes. Writes are sent together
+ * after the function has returned.
+ */
+class Transaction {
+  #attempt;
+  #turns;
+
+  /** @param {import("./attempt.cjs").Attempt} attempt @param {unknown} turns what all maps with the same connections share */
+  constructor(attempt, turns) {
+    this.#attempt = attempt;
+    this.#turns = turns;
+  }
+
+  /**
+   * Returns the value of a key, or `undefined` if the key does not exist. If you change the value in place, it is written.
+   * @template K, V
+   * @param {TypedMap<K, V>} map
+   * @param {Given<K>} key
+   * @returns {Promise<V | undefined>}
+   */
+  get(map, key) {
+    return this.#reading(() => {
+      refuseMore("tx.get(map, key)", arguments, 2);
+      return this.#get(map, key);
+    });
+  }
+
+  /**
+   * Returns the values of several keys, with one request.
+   * @template K, V
+   * @param {TypedMap<K, V>} map
+   * @param {readonly Given<K>[]} keys
+   * @returns {Promise<(V | undefined)[]>}
+   */
+  getMany(map, keys) {
+    return this.#reading(() => {
+      refuseMore("tx.getMany(map, keys)", arguments, 2);
+      if (!Array.isArray(keys)) throw new TypeError(`tx.getMany(map, keys) needs an array of keys, not ${kindOf(keys)}`);
+      return Promise.all(Array.from(keys, async (key) => await this.#get(map, key)));
+    });
+  }
+
+  /**
+   * Returns whether a key exists, with any value.
+   * @template K, V
+   * @param {TypedMap<K, V>} map
+   * @param {Given<K>} key
+   * @returns {Promise<boolean>}
+   */
+  has(map, key) {
+    return this.#reading(() => {
+      refuseMore("tx.has(map, key)", arguments, 2);
+      const { place, typed } = this.#locate(map, key);
+      return this.#attempt.read(place, typed, ({ draft }) => draft.bytes !== undefined);
+    });
+  }
+
+  /**
+   * Sets a key. If the transaction has read it, it keeps the fields that the map's type does not know, and its expiry unless `ttlMs` is given.
+   * @template K, V
+   * @param {TypedMap<K, V>} map
+   * @param {Given<K>} key
+   * @param {Given<V>} value
+   * @param {{ ttlMs?: number }} [options]
+   */
+  set(map, key, value, options) {
+    this.#attempt.checkInUse();
+    requireOptions("tx.set(map, key, value, options)", arguments, 3, ["ttlMs"]);
+    const { place, typed } = this.#locate(map, key);
+    const bytes = typed.coding.encodeValue(key, value);
+    const ttlMs = options?.ttlMs;
+    this.#attempt.write(place, typed, (slot) => slot.set(typed, value, bytes, ttlMs));
+  }
+
+  /** Deletes a key, if it exists. @template K, V @param {TypedMap<K, V>} map @param {Given<K>} key */
+  delete(map, key) {
+    this.#attempt.checkInUse();
+    refuseMore("tx.delete(map, key)", arguments, 2);
+    const { place, typed } = this.#locate(map, key);
+    this.#attempt.write(place, typed, (slot) => slot.delete());
+  }
+
+  /**
+   * Lets a key expire `ttlMs` milliseconds after the commit, or never with `Infinity`. Returns whether the key exists.
+   * @template K, V
+   * @param {TypedMap<K, V>} map
+   * @param {Given<K>} key
+   * @param {number} ttlMs
+   * @returns {Promise<boolean>}
+   */
+  expire(map, key, ttlMs) {
+    // These throw, because a write may not be awaited.
+    this.#attempt.checkInUse();
+    refuseMore("tx.expire(map, key, ttlMs)", arguments, 3);
+    positive("ttlMs", ttlMs);
+    const { place, typed } = this.#locate(map, key);
+    return this.#attempt.handOut(this.#attempt.read(place, typed, ({ draft }) => {
+      if (draft.bytes) draft.expire(ttlMs);
+      return draft.bytes !== undefined;
+    }));
+  }
+
+  /** @template T @param {() => Promise<T>} read */
+  #reading(read) {
+    const checked = async () => {
+      this.#attempt.checkInUse();
+      return await read();
+    };
+    return this.#attempt.handOut(checked());
+  }
+
+  /** @param {TypedMap<any, any>} map @param {unknown} key */
+  #get(map, key) {
+    const { place, typed } = this.#locate(map, key);
+    return this.#attempt.read(place, typed, (slot) => slot.get(typed));
+  }
+
+  /** @param {TypedMap<any, any>} map @param {unknown} key */
+  #locate(map, key) {
+    if (!(map instanceof TypedMap)) throw new TypeError(`the first argument must be a map from client.typed(name), not ${kindOf(map)}`);
+    const { source, coding } = TypedMap.partsOf(map);
+    if (source.calls.keyTurns !== this.#turns) throw new TypeError("this map belongs to another client than the transaction");
+    return { place: placeOf(source.name, coding.encodeKey(key)), typed: { coding, key } };
+  }
+}
+
+exports.Transaction = Transaction;

@@ -1,0 +1,50 @@
+export { FIRST_PAGE_BYTES };
+export { Loop };
+import { Limit } from "./waiting.cjs";
+declare const FIRST_PAGE_BYTES: number;
+export type EntryMessage = import("./data.cjs").EntryMessage;
+export type Home = import("./home.cjs").Home;
+export type Opened = import("./ranges.cjs").Opened;
+export type ScanMessage = {
+    start?: string;
+    end?: string;
+    limit?: number;
+    reverse?: boolean;
+    keysOnly?: boolean;
+    minRevision?: string;
+};
+export type Page = {
+    revision?: string;
+    entries?: EntryMessage[];
+    done?: boolean;
+};
+export type Requests = {
+    open: (scan: ScanMessage, home?: Home) => Promise<Opened>;
+    next: (stream: Opened["stream"]) => Promise<Page>;
+    /**
+     * Lets the signal and `close` stop the limit, and returns what takes that back.
+     */
+    enter: (limit: Limit) => () => void;
+};
+/** @typedef {import("./data.cjs").EntryMessage} EntryMessage */
+/** @typedef {import("./home.cjs").Home} Home */
+/** @typedef {import("./ranges.cjs").Opened} Opened */
+/** @typedef {{ start?: string, end?: string, limit?: number, reverse?: boolean, keysOnly?: boolean, minRevision?: string }} ScanMessage */
+/** @typedef {{ revision?: string, entries?: EntryMessage[], done?: boolean }} Page */
+/**
+ * @typedef {object} Requests
+ * @property {(scan: ScanMessage, home?: Home) => Promise<Opened>} open
+ * @property {(stream: Opened["stream"]) => Promise<Page>} next
+ * @property {(limit: Limit) => () => void} enter Lets the signal and `close` stop the limit, and returns what takes that back.
+ */
+declare class Loop {
+    #private;
+    /** @param {ScanMessage} scan @param {boolean} resumes @param {Requests} requests */
+    constructor(scan: ScanMessage, resumes: boolean, requests: Requests);
+    /** The next entries, or nothing at the end. */
+    nextPage(): Promise<import("./data.cjs").EntryMessage[] | undefined>;
+    /** The caller takes an entry. Returns what it has to wait for first, if anything. */
+    beforeEntry(): Promise<void> | undefined;
+    /** Frees the snapshot on the server. */
+    close(): void;
+}

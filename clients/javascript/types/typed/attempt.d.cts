@@ -1,0 +1,36 @@
+export { Attempt };
+import { Slot } from "./slot.cjs";
+export type Place = import("./draft.cjs").Place;
+export type Typed = import("./slot.cjs").Typed;
+declare class Attempt {
+    #private;
+    /** @param {import("./snapshot.cjs").Snapshot} snapshot */
+    constructor(snapshot: import("./snapshot.cjs").Snapshot);
+    /** The keys that the function has used so far. */
+    get slots(): Slot[];
+    /**
+     * Runs the function, and returns its result and its changes.
+     * @template R
+     * @param {() => R} change
+     */
+    run<R>(change: () => R): Promise<{
+        result: Awaited<R>;
+        drafts: import("./draft.cjs").Draft[];
+    }>;
+    /** Dooms the attempt, and returns the first reason for that. @param {unknown} error */
+    fail(error: unknown): unknown;
+    /** Throws if the function has ended, and its changes were taken. */
+    checkInUse(): void;
+    /** Runs a step once the key is read, and the steps before it have run. @template T @param {Place} place @param {Typed} typed @param {(slot: Slot) => T} step */
+    read<T>(place: Place, typed: Typed, step: (slot: Slot) => T): Promise<T>;
+    /** Runs a step at once, unless the key is being read. @param {Place} place @param {Typed} typed @param {(slot: Slot) => void} step */
+    write(place: Place, typed: Typed, step: (slot: Slot) => void): void;
+    /**
+     * The promise that the function gets for a step, which it may never await. If the attempt is doomed after the function has returned,
+     * that promise stays pending: an error would end an async function that nobody awaits, and with it the process.
+     * @template T
+     * @param {Promise<T>} step
+     * @returns {Promise<T>}
+     */
+    handOut<T>(step: Promise<T>): Promise<T>;
+}

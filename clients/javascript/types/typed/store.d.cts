@@ -1,0 +1,67 @@
+export { isUnsupported };
+export { needsUpgrade };
+export { ranOutOfTime };
+export { Store };
+export { timedOut };
+import { NotApplied } from "../errors.cjs";
+export type Entry = import("../data.cjs").Entry;
+export type Place = import("./draft.cjs").Place;
+export type Limit = import("../waiting.cjs").Limit;
+export type RequestOptions = import("../client.cjs").CallOptions & {
+    within?: Limit;
+    onQueued?: () => () => void;
+};
+export type Requests = {
+    get: (key: string, options: import("../client.cjs").ReadOptions) => Promise<any>;
+    read: (method: string, message: any, options: RequestOptions) => Promise<any>;
+    write: (method: string, message: any, options: RequestOptions) => Promise<any>;
+    count: (options: import("../client.cjs").ReadOptions) => Promise<number>;
+    answer: <T>(answer: T) => Promise<T>;
+    enter: (limit: Limit, options: RequestOptions) => () => void;
+    inMap: (name: string) => Requests;
+    atOnce: Requests;
+    pinned: Requests;
+    shared: Requests;
+    home: {
+        isLeft: boolean;
+    };
+    keyTurns: import("./key-turns.cjs").KeyTurns;
+};
+export type Read = {
+    revision: bigint;
+    entries: (Entry | undefined)[];
+};
+declare class Store {
+    #private;
+    /** @param {Requests} calls */
+    constructor(calls: Requests);
+    get hasTurn(): boolean;
+    /** Moves to the cluster that has replaced this one, if a request has failed for that reason. Returns whether it did. @param {unknown} error */
+    moveAfter(error: unknown): boolean;
+    /** @param {Place[]} places @param {RequestOptions} options @returns {Promise<Read>} */
+    read(places: Place[], options: RequestOptions): Promise<Read>;
+    /** Waits for a turn and reads. Other writes to these keys then wait until `commit` or `release`. @param {Place[]} places @param {RequestOptions} options */
+    hold(places: Place[], options: RequestOptions): Promise<Read>;
+    /** Writes the changes if what was read is unchanged, and returns whether it was. @param {import("./draft.cjs").Draft[]} drafts @param {RequestOptions} options */
+    commit(drafts: import("./draft.cjs").Draft[], options: RequestOptions): Promise<boolean>;
+    /**
+     * The same for one map and without a turn, which all releases of the server offer. After a conflict, it returns the new entries.
+     * @param {import("./draft.cjs").Draft[]} drafts
+     * @param {RequestOptions} options
+     * @returns {Promise<{ succeeded: boolean, entries: (Entry | undefined)[] }>}
+     */
+    commitInMap(drafts: import("./draft.cjs").Draft[], options: RequestOptions): Promise<{
+        succeeded: boolean;
+        entries: (Entry | undefined)[];
+    }>;
+    /** Ends a turn that no commit has ended. If that fails, the server ends it within seconds. */
+    release(): Promise<void>;
+}
+/** The error of a call that ran out of time, although the servers work. @param {string} reason */
+declare function timedOut(reason: string): NotApplied;
+/** Whether a request ran out of time without a sign of a failed server. After conflicts, those are the cause. @param {unknown} error */
+declare const ranOutOfTime: (error: unknown) => boolean;
+/** @param {unknown} error @returns {error is NotApplied} */
+declare const isUnsupported: (error: unknown) => error is NotApplied;
+/** The error of a call that the servers do not know yet. @param {NotApplied} error @param {string} what such as "ttlMs needs" */
+declare const needsUpgrade: (error: NotApplied, what: string) => NotApplied;
