@@ -192,3 +192,11 @@ test("an attempt that was given up neither takes the lock later, nor harms who h
   await lock.release();
   await near.lock("lock", { waitMs: 0 });
 });
+
+test("a release with the signal that has ended the work frees the lock at once", async () => {
+  const abort = new AbortController();
+  const lock = await client.lock("aborted", { ttlMs: 600_000, signal: abort.signal });
+  abort.abort();
+  await lock.release({ signal: abort.signal });
+  assert.equal(await other.get("aborted"), undefined);
+});

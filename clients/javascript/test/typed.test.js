@@ -86,6 +86,35 @@ test("keys expire", async () => {
   await until("the key has expired", async () => !(await map.has("a")));
 });
 
+test("every write can set an expiry, and the remaining time can be read", async () => {
+  const map = client.typed("limits");
+  const hours = (...keys) => Promise.all(keys.map(async (key) => Math.round(await map.ttlMs(key) / 3_600_000)));
+  assert.deepEqual([await map.setIfAbsent("a", 1, { ttlMs: 3_600_000 }), await map.setIfAbsent("a", 2), await map.get("a")], [true, false, 1]);
+  for (const key of ["b", "c"]) await map.update(key, (count = 0) => count + 1, { ttlMs: 3_600_000 });
+  assert.deepEqual([await hours("a", "b"), await map.ttlMs("none")], [[1, 1], undefined]);
+
+  await map.transact(["a", "b", "d"], (values) => values.set("a", 1).set("d", 1), { ttlMs: 7_200_000 });
+  await map.update("c", (count) => count, { ttlMs: Infinity });
+  assert.deepEqual(await hours("a", "b", "c", "d"), [2, 1, Infinity, 2]);
+  await Promise.all([3_600_000, 10_800_000, undefined].map((ttlMs) => map.update("a", (count) => count + 1, { ttlMs })));
+  assert.deepEqual(await hours("a"), [3]);
+});
+
+test("getMany keeps the order of its keys, and the empty key is absent", async () => {
+  const map = client.typed("many");
+  await Promise.all([map.set("a", 1), map.set("b", null)]);
+  assert.deepEqual(await map.getMany(["b", "", "none", "a", "b"]), [null, undefined, undefined, 1, null]);
+  assert.deepEqual([await map.getMany([]), await map.get(""), await map.has(""), await map.delete("")], [[], undefined, false, false]);
+});
+
+test("an older program keeps the fields of a newer one", async () => {
+  const [newer, older] = [client.typed("users"), client.typed("users", { parse: ({ name, visits }) => ({ name, visits }) })];
+  await newer.set("ann", { name: "Ann", visits: 1, email: "ann@example.org" });
+  assert.deepEqual(await older.update("ann", (user) => ({ ...user, visits: 2 })), { name: "Ann", visits: 2 });
+  await older.transact(["ann"], (users) => (users.get("ann").visits += 1));
+  assert.deepEqual(await newer.get("ann"), { name: "Ann", visits: 3, email: "ann@example.org" });
+});
+
 test("a value of another type is an error that names its key, and can be replaced", async () => {
   const map = client.typed("wrong", { parse: count });
   await client.map("wrong").putMany([{ key: "a", value: "1" }, { key: "b", value: '"two"' }, { key: "c", value: "three" }]);

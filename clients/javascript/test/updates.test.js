@@ -1,6 +1,7 @@
 // `update` and `transact` of typed maps.
 
 import assert from "node:assert/strict";
+import { AsyncLocalStorage } from "node:async_hooks";
 import { execFileSync } from "node:child_process";
 import process from "node:process";
 import { after, test } from "node:test";
@@ -88,6 +89,46 @@ test("the updates of one client take turns in order, without conflicts", async (
   abort.abort();
   await assert.rejects(updates.pop(), (error) => error instanceof NotApplied && error.cause === abort.signal.reason);
   assert.deepEqual([await Promise.all(updates), runs], [times(199, increment), 199]);
+});
+
+test("500 updates of one key share a commit, and each runs in the context of its caller", async () => {
+  const caller = new AsyncLocalStorage();
+  const before = await client.put("shared", "[]");
+  await Promise.all(times(500, (at) => caller.run(at, () => map.update("shared", (list) => [...list.slice(-2), caller.getStore()]))));
+  caller.disable();
+  const { valueText, revision } = await client.get("shared");
+  // A slow machine needs several, since the functions of one commit have 50 ms.
+  assert.deepEqual([valueText, revision - before < 25], ["[497,498,499]", true]);
+});
+
+test("an update that fails in a shared commit fails alone", async () => {
+  const own = client.map("");
+  const append = (text) => (list = []) => [...list, text];
+  const results = Promise.allSettled([
+    map.update("alone", append("first")),
+    map.update("alone", (list) => list.push("thrown") && assert.fail("own")),
+    map.update("alone", append(NaN)),
+    own.typed("").update("alone", append("closed")),
+    map.update("alone", append("x".repeat(1 << 20))),
+    client.typed("", { parse: () => assert.fail("other type") }).update("alone", append("typed")),
+    map.update("alone", append("last")),
+  ]);
+  own.close();
+  const ends = (await results).map(({ value, reason }) => value?.join() ?? (reason.code || reason.name));
+  assert.deepEqual(ends, ["first", "ERR_ASSERTION", "TypeError", "NotApplied", "TOO_LARGE", "DecodeError", "first,last"]);
+});
+
+test("updates and transactions of one key keep their order", async () => {
+  const add = (text) => map.update("order", (all = "") => all + text);
+  await Promise.all([add("a"), add("b"), map.transact(["order"], (all) => all.set("order", `${all.get("order")}c`)), add("d")]);
+  assert.equal(await map.get("order"), "abcd");
+});
+
+test("calls work while the timers and the date are faked", async (context) => {
+  context.mock.timers.enable({ apis: ["setTimeout", "setInterval", "setImmediate", "Date"] });
+  await Promise.all([map.update("faked", increment), client.transact(async (tx) => tx.set(map, "faked", increment(await tx.get(map, "faked"))))]);
+  for await (const value of map.values({ prefix: "faked" })) assert.equal(value, 2);
+  await assert.rejects(client.transact(() => new Promise(() => {}), { timeoutMs: 10 }), NotApplied);
 });
 
 test("an update whose outcome is unknown is not repeated", async (context) => {
