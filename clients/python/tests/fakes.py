@@ -18,6 +18,7 @@ from h2.events import DataReceived, RequestReceived, StreamEnded
 from h2.exceptions import H2Error
 
 from raftmap._core import Core
+from raftmap._credentials import Credentials
 from raftmap._endpoints import parse_all
 from raftmap._io import Receiver
 from raftmap._messages import CODES, Envelopes
@@ -289,6 +290,9 @@ class FakeIo:
     async def sleep(self, seconds: float) -> None:
         self.run(seconds)
 
+    async def clean_up(self, work: Any) -> None:
+        await work
+
     def now(self) -> float:
         return self.time
 
@@ -298,7 +302,7 @@ class FakeIo:
 
 def core(io: FakeIo, endpoints: str, **changes: Any) -> Core:
     settings = {"timeout": 10.0, "attempt_timeout": 2.0, "discover": True, **changes}
-    return Core(Settings(endpoints=parse_all(endpoints, tls=False), tls=None, headers=[], **settings), io)
+    return Core(Settings(endpoints=parse_all(endpoints, tls=False), credentials=Credentials(), **settings), io)
 
 
 def members(term: int, index: int, *addresses: str, leader: str = "") -> Mapping[str, Any]:

@@ -5,20 +5,26 @@ from __future__ import annotations
 import asyncio
 import math
 import socket
-import time
 from collections import OrderedDict, deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from contextlib import suppress
+from contextvars import Context
 from typing import Any, Generic, TypeVar
 
-from ._clock import uptime
+from ._clock import now, uptime
 from ._io import RECEIVE_BYTES, TICK, Address, Io, LookupTimeout, Receiver
 from ._lookup import LOOKUPS, literal
+from ._timer import Timer
 
 T = TypeVar("T")
 
 #: Seconds between two checks whether calls have waited too long for their turn.
 CHECK_INTERVAL = 0.1
+#: Seconds that a cancelled task waits for its clean-up, which then continues in the background.
+CLEAN_UP_PATIENCE = 2.0
+
+#: The event loop has only weak references to its tasks.
+_background: set[asyncio.Task[None]] = set()
 
 
 async def within(operation: Awaitable[T], until: float) -> T:
@@ -26,19 +32,52 @@ async def within(operation: Awaitable[T], until: float) -> T:
     lose a cancellation.)"""
     task = asyncio.ensure_future(operation)
     try:
-        await asyncio.wait({task}, timeout=max(0.0, until - time.monotonic()))
+        await _end_of(task, until)
         if task.done():
             return task.result()
         raise TimeoutError
     finally:
-        await _cancel(task)
-
-
-async def _cancel(task: asyncio.Future[Any]) -> None:
-    """Ends a task. The loop watches its socket until then, which must not be closed before."""
-    if not task.done():
+        # The loop watches the task's socket until it has ended, which must not be closed before.
         task.cancel()
-        await asyncio.wait({task})
+        await _outlast(task)
+
+
+async def _end_of(task: asyncio.Future[Any], until: float) -> None:
+    if not task.done():
+        over = AsyncioFlag()
+        task.add_done_callback(lambda _: over.set())
+        await over.wait(until - now())
+
+
+async def _outlast(task: asyncio.Future[Any]) -> None:
+    """Waits for a task, and delays a cancellation meanwhile. A scope of anyio cancels each `await` anew."""
+    cancellation, until = None, math.inf
+    while not task.done() and now() < until:
+        try:
+            await _end_of(task, until)
+        except asyncio.CancelledError as error:
+            cancellation, until = error, min(until, now() + CLEAN_UP_PATIENCE)
+    if cancellation:
+        raise cancellation
+
+
+def _start(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+    """A task that has nothing of its caller's context."""
+    try:
+        task = Context().run(asyncio.get_running_loop().create_task, work)
+    except RuntimeError:
+        work.close()
+        raise
+    _background.add(task)
+    task.add_done_callback(_forget)
+    return task
+
+
+def _forget(task: asyncio.Task[None]) -> None:
+    _background.discard(task)
+    # A caller that was cancelled does not ask for it.
+    if not task.cancelled():
+        task.exception()
 
 
 class AsyncioChannel:
@@ -74,7 +113,7 @@ class AsyncioChannel:
             receiver.lost(failure)
 
     def _tick(self, receiver: Receiver) -> None:
-        self._ticking = self._loop.call_later(TICK, self._tick, receiver)
+        self._ticking = Timer(self._loop, TICK, self._tick, receiver)
         receiver.tick()
 
     def read_until(self, is_over: Callable[[], object], until: float) -> None:
@@ -163,7 +202,7 @@ class AsyncioGate:
             return True
         loop = asyncio.get_running_loop()
         turn: asyncio.Future[bool] = loop.create_future()
-        timer = loop.call_later(until - time.monotonic(), _settle, turn, False)
+        timer = Timer(loop, until - now(), _settle, turn, False)
         try:
             return await self._places.wait(turn, None)
         finally:
@@ -183,7 +222,7 @@ class AsyncioTurns:
         #: Notes when each call came, and its timeout.
         self._places: Places[tuple[float, float]] = Places(places)
         #: When the last check was, by the system's clock and by that of `_now`.
-        self._checked_at, self._counted = time.monotonic(), 0.0
+        self._checked_at, self._counted = now(), 0.0
         self._responded_at = 0.0
         #: No call that waits has a shorter timeout.
         self._shortest = math.inf
@@ -211,25 +250,25 @@ class AsyncioTurns:
 
     def _now(self) -> float:
         """A clock that stops while a check is overdue."""
-        return self._counted + min(time.monotonic() - self._checked_at, 2 * CHECK_INTERVAL)
+        return self._counted + min(now() - self._checked_at, 2 * CHECK_INTERVAL)
 
     def _check_later(self) -> None:
-        self._checked_at, self._counted = time.monotonic(), self._now()
+        self._checked_at, self._counted = now(), self._now()
         self._is_checking = True
-        asyncio.get_running_loop().call_later(CHECK_INTERVAL, self._check)
+        Timer(asyncio.get_running_loop(), CHECK_INTERVAL, self._check)
 
     def _check(self) -> None:
         self._is_checking = False
-        now = self._now()
-        if now >= self._responded_at + self._shortest:
-            self._expire(now)
+        counted = self._now()
+        if counted >= self._responded_at + self._shortest:
+            self._expire(counted)
         if self._places.waiting:
             self._check_later()
 
-    def _expire(self, now: float) -> None:
+    def _expire(self, counted: float) -> None:
         self._shortest = math.inf
         for turn, (came, timeout) in self._places.waiting.items():
-            if now >= max(came, self._responded_at) + timeout:
+            if counted >= max(came, self._responded_at) + timeout:
                 _settle(turn, False)
             else:
                 self._shortest = min(self._shortest, timeout)
@@ -253,7 +292,7 @@ class AsyncioFlag:
         loop = asyncio.get_running_loop()
         waiting: asyncio.Future[bool] = loop.create_future()
         self._waiting.add(waiting)
-        timer = loop.call_later(seconds, _settle, waiting, False)
+        timer = Timer(loop, seconds, _settle, waiting, False)
         try:
             await waiting
         finally:
@@ -298,7 +337,15 @@ class AsyncioIo(Io):
             raise
 
     async def sleep(self, seconds: float) -> None:
-        await asyncio.sleep(seconds)
+        await AsyncioFlag().wait(seconds)
 
-    now = staticmethod(time.monotonic)
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        _start(work)
+
+    async def clean_up(self, work: Coroutine[Any, Any, None]) -> None:
+        task = _start(work)
+        await _outlast(task)
+        task.result()
+
+    now = staticmethod(now)
     uptime = staticmethod(uptime)

@@ -15,6 +15,7 @@ from ._exchange import Exchange
 from ._io import Io
 from ._messages import Envelopes
 from ._retry import Failed, Next
+from ._timer import Timer
 
 #: The fields of `TaggedRequest`, by method. `DropMap` is missing because older servers lack its field.
 FIELDS = {"Map/Get": "get", "Map/Put": "put", "Map/Delete": "delete", "Map/Txn": "txn"}
@@ -76,7 +77,7 @@ class Batch:
         self._envelopes = Envelopes()
         self._has_responses = self._is_notified = False
         #: One timer serves all parts.
-        self._timer: asyncio.TimerHandle | None = None
+        self._timer: Timer | None = None
         self._timer_at = math.inf
         self._loop.call_soon(self._send)
 
@@ -184,7 +185,7 @@ class Batch:
         if self._timer:
             self._timer.cancel()
         self._timer_at = at
-        self._timer = self._loop.call_later(at - self._io.now(), self._wake_late_parts) if at < math.inf else None
+        self._timer = Timer(self._loop, at - self._io.now(), self._wake_late_parts) if at < math.inf else None
 
     def _wake_late_parts(self) -> None:
         if not self._parts:

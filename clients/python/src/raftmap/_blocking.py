@@ -1,4 +1,8 @@
-"""Sockets and time for threads."""
+"""Sockets and time for threads.
+
+gevent can patch the standard library after a client was created. So whatever a caller waits for is created at that
+moment, and no older lock is held during a wait.
+"""
 
 from __future__ import annotations
 
@@ -13,10 +17,9 @@ from collections.abc import Callable, Coroutine
 # Another class in Python 3.10.
 from concurrent.futures import TimeoutError as FutureTimeout
 from contextlib import suppress
-from queue import Empty, SimpleQueue
 from typing import Any, TypeVar
 
-from ._clock import uptime
+from ._clock import now, uptime
 from ._io import RECEIVE_BYTES, TICK, Address, Io, LookupTimeout, Receiver, seconds_left
 from ._lookup import LOOKUPS, literal
 
@@ -62,7 +65,7 @@ class BlockingChannel:
             return
         try:
             while not (is_over() or self._is_lost):
-                left = until - time.monotonic()
+                left = until - now()
                 self._read(TICK if left > TICK else max(left, 0.0))
                 if left <= 0:
                     break
@@ -174,21 +177,51 @@ def _readiness(raw: socket.socket, *, to_write: bool) -> Callable[[float], objec
 
 
 class BlockingGate:
-    def __init__(self, places: int) -> None:
-        # Several times faster than a `threading.Semaphore`, which is written in Python.
-        self._places: SimpleQueue[None] = SimpleQueue()
-        for _ in range(places):
-            self._places.put(None)
+    """Takes no lock while it has free places: each operation of a deque is atomic."""
 
-    async def enter(self, until: float) -> bool:
+    def __init__(self, places: int) -> None:
+        self._places = deque([None] * places)
+        self._waiting: deque[BlockingFlag] = deque()
+
+    def _take_at_once(self) -> bool:
         try:
-            self._places.get(timeout=min(max(0.0, until - time.monotonic()), threading.TIMEOUT_MAX))
-        except Empty:
+            self._places.pop()
+        except IndexError:
             return False
         return True
 
+    async def enter(self, until: float) -> bool:
+        join = self._waiting.append
+        while not self._take_at_once():
+            if (left := until - now()) <= 0:
+                return False
+            flag = BlockingFlag()
+            try:
+                join(flag)
+                if not self._places:
+                    await flag.wait(left)
+            except BaseException:
+                self._wake_next(flag)
+                raise
+            if not flag.is_set:
+                self._wake_next(flag)
+            # If a newcomer takes the place first, this caller is still next.
+            join = self._waiting.appendleft
+        return True
+
     def leave(self) -> None:
-        self._places.put(None)
+        self._places.append(None)
+        if self._waiting:
+            self._wake_next()
+
+    def _wake_next(self, leaving: BlockingFlag | None = None) -> None:
+        """A caller that leaves the queue may have been woken at that moment, and passes this on."""
+        if leaving:
+            with suppress(ValueError, IndexError):
+                self._waiting.remove(leaving)
+        if self._places:
+            with suppress(IndexError):
+                self._waiting.popleft().set()
 
 
 class BlockingTurns(BlockingGate):
@@ -196,9 +229,9 @@ class BlockingTurns(BlockingGate):
 
     async def take(self, timeout: float) -> bool:
         try:
-            self._places.get_nowait()
-        except Empty:
-            since = time.monotonic()
+            self._places.pop()
+        except IndexError:
+            since = now()
             while not await self.enter(since + timeout):
                 if self._responded_at <= since:
                     return False
@@ -208,18 +241,30 @@ class BlockingTurns(BlockingGate):
     end = BlockingGate.leave
 
     def responded(self) -> None:
-        self._responded_at = time.monotonic()
+        self._responded_at = now()
 
 
 class BlockingFlag:
+    """Several times faster than a `threading.Event`, which is written in Python."""
+
+    __slots__ = ("_lock", "is_set")
+
     def __init__(self) -> None:
-        self._event = threading.Event()
+        self.is_set, self._lock = False, threading.Lock()
+        self._lock.acquire()
 
     def set(self) -> None:
-        self._event.set()
+        self.is_set = True
+        # Not `suppress`, which takes longer than all the rest.
+        try:  # noqa: SIM105
+            self._lock.release()
+        except RuntimeError:
+            pass
 
     async def wait(self, seconds: float) -> None:
-        self._event.wait(min(seconds, threading.TIMEOUT_MAX))
+        if not self.is_set and seconds > 0 and self._lock.acquire(timeout=min(seconds, threading.TIMEOUT_MAX)):
+            # For the next one that waits.
+            self.set()
 
 
 class BlockingIo(Io):
@@ -254,5 +299,15 @@ class BlockingIo(Io):
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
-    now = staticmethod(time.monotonic)
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        try:
+            threading.Thread(target=run, args=(work,), name="raftmap", daemon=True).start()
+        except RuntimeError:
+            work.close()
+            raise
+
+    async def clean_up(self, work: Coroutine[Any, Any, None]) -> None:
+        await work
+
+    now = staticmethod(now)
     uptime = staticmethod(uptime)

@@ -8,8 +8,9 @@ from contextlib import suppress
 
 from ._calls import MEMBERS
 from ._clock import AWAKE_PATIENCE
+from ._credentials import Access
 from ._endpoints import Endpoint
-from ._exchange import Exchange, Interrupted
+from ._exchange import Exchange, GoneAway, Interrupted
 from ._home import HEADER, Home
 from ._http2 import STREAM_WINDOW, Http2, ProtocolError, encode_headers, find_header
 from ._io import Channel, Io
@@ -27,10 +28,9 @@ _TIMEOUT_HEADER = encode_headers([("connect-timeout-ms", "")])[:-1]
 class Connection:
     """One thread or task at a time reads it (`received`, `lost`), and any number of others use it."""
 
-    def __init__(
-        self, io: Io, endpoint: Endpoint, context: ssl.SSLContext | None, headers: list[tuple[str, str]], home: Home
-    ) -> None:
-        self._io, self._headers = io, headers
+    def __init__(self, io: Io, endpoint: Endpoint, access: Access, home: Home) -> None:
+        self._io, self.access = io, access
+        context = access.tls
         self._home, self._mark = home, home.mark
         self._target = [(":method", "POST"), (":scheme", "https" if context else "http"), (":authority", str(endpoint))]
         #: By method: the encoded headers that all its requests share.
@@ -123,8 +123,9 @@ class Connection:
         return exchange
 
     def _encode_head(self, method: str, content: str) -> bytes:
-        headers = [*self._target, (":path", f"/raftmap.v1.{method}"), ("content-type", content), *self._headers]
-        return self._heads.setdefault(method, encode_headers(headers + self._home.headers) + _TIMEOUT_HEADER)
+        headers = [*self._target, (":path", f"/raftmap.v1.{method}"), ("content-type", content)]
+        headers += self.access.headers + self._home.headers
+        return self._heads.setdefault(method, encode_headers(headers) + _TIMEOUT_HEADER)
 
     def consumed(self, exchange: Exchange, size: int) -> None:
         """So much of a response was read, and the server can send more of it."""
@@ -261,10 +262,12 @@ class Connection:
                 exchange.unsent = self._http.send(exchange.id, exchange.unsent)
 
     def on_goaway(self, last_stream: int) -> None:
-        """The server closes the connection, and says what it has not looked at."""
-        for exchange in self._exchanges.values():
-            exchange.is_rejected = exchange.id > last_stream
-        self._fail(ConnectionResetError("the server closed the connection"))
+        """The server takes no more requests, but finishes those up to this one (RFC 9113, section 6.8)."""
+        self._is_retired = True
+        for exchange in [each for each in self._exchanges.values() if each.id > last_stream]:
+            exchange.is_rejected, exchange.error = True, GoneAway("the server closed the connection")
+            self._remove(exchange)
+        self._rest()
 
     def _remove(self, exchange: Exchange) -> None:
         del self._exchanges[exchange.id]
@@ -307,12 +310,10 @@ class Connection:
             self._channel.flush()
 
 
-async def connect(
-    io: Io, endpoint: Endpoint, context: ssl.SSLContext | None, headers: list[tuple[str, str]], home: Home, until: float
-) -> Connection:
+async def connect(io: Io, endpoint: Endpoint, access: Access, home: Home, until: float) -> Connection:
     """Connects to the first address of the host that responds."""
     channel = await _connect_to_any(io, endpoint, until)
-    connection = Connection(io, endpoint, context, headers, home)
+    connection = Connection(io, endpoint, access, home)
     try:
         await connection.open(channel, until)
         return connection

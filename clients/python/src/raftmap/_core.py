@@ -51,6 +51,8 @@ class Run(History):
 
     #: Until when its requests may wait at their server.
     waits_until = -math.inf
+    #: Whether it has read the credentials again.
+    has_reloaded = False
 
     def __init__(self, timeout: float, since: float, is_write: bool) -> None:
         self.timeout, self.deadline, self._is_write = timeout, since + timeout, is_write
@@ -350,6 +352,8 @@ class Core:
 
     async def _follow(self, failed: Failed, run: Run) -> Next:
         """After a failed attempt: waits, and returns how to continue, or ends the call."""
+        if failed.code == "UNAUTHENTICATED" and not run.has_reloaded and self._network.renew_credentials():
+            run.has_reloaded, failed.next, failed.is_refusal = True, Next.AGAIN, False
         following = run.record(failed, self._cluster.names())
         if following is Next.END:
             raise run.error() from None

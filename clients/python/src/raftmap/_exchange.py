@@ -16,6 +16,10 @@ class Interrupted(Exception):
     """The client itself ended a request."""
 
 
+class GoneAway(ConnectionResetError):
+    """The server retires the connection, and has not looked at the request. Proxies do so regularly."""
+
+
 class Exchange:
     """What has arrived of a response. The connection adds to it, and one thread or task takes it out."""
 

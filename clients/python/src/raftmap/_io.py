@@ -6,10 +6,11 @@ never waits for an event loop, and runs to its end in one step (`_blocking.run`)
 
 from __future__ import annotations
 
-import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import Any, Protocol
+
+from ._clock import now
 
 #: How much is read from a socket at once. From 128 KiB on, each buffer would be mapped and unmapped.
 RECEIVE_BYTES = 64 << 10
@@ -119,6 +120,12 @@ class Io(Protocol):
 
     async def sleep(self, seconds: float) -> None: ...
 
+    def spawn(self, work: Coroutine[Any, Any, None]) -> None:
+        """Runs it in a thread or task of its own. Raises `RuntimeError` if there can be none."""
+
+    async def clean_up(self, work: Coroutine[Any, Any, None]) -> None:
+        """Runs it to its end, even if the caller is cancelled."""
+
     def now(self) -> float:
         """The time that `until` means, in seconds. It stands still while the machine is suspended."""
 
@@ -128,7 +135,7 @@ class Io(Protocol):
 
 def seconds_left(until: float) -> float:
     """Until `until`, which has not passed."""
-    left = until - time.monotonic()
+    left = until - now()
     if left <= 0:
         raise TimeoutError
     return left

@@ -118,7 +118,7 @@ class Locking:
                     left = 0.0
                     continue
                 if not isinstance(error, (NotApplied, ClientClosed, GeneratorExit)):
-                    await self._undo(ours, home)
+                    await self._io.clean_up(self._undo(ours, home))
                 raise
             left = until - self._io.uptime()
             if left <= 0:
@@ -166,4 +166,7 @@ class Locking:
         lease = self._last
         if lease and not lease.is_released:
             lease.release()
-            await self._transact([delete(self.key)], timeout)
+            await self._io.clean_up(self._delete(timeout))
+
+    async def _delete(self, timeout: float | None) -> None:
+        await self._transact([delete(self.key)], timeout)

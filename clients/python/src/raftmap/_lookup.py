@@ -8,9 +8,9 @@ from __future__ import annotations
 
 import socket
 import threading
-import time
 from concurrent.futures import Future
 
+from ._clock import now
 from ._forks import renew_in_children
 from ._io import Address
 
@@ -32,9 +32,12 @@ class Lookups:
     def start(self, host: str, port: int) -> Future[list[Address]]:
         with self._lock:
             latest = self._latest.get((host, port))
-            if latest is None or latest.is_old:
-                latest = self._latest[host, port] = Lookup(host, port)
-            return latest.found
+            if latest and not latest.is_old:
+                return latest.found
+            latest = self._latest[host, port] = Lookup(host, port)
+        # With gevent, this lets others run, which would block the whole process on a lock from before the patching.
+        latest.start()
+        return latest.found
 
 
 class Lookup:
@@ -44,20 +47,25 @@ class Lookup:
         self.found: Future[list[Address]] = Future()
         # Those who give up cannot cancel it for others.
         self.found.set_running_or_notify_cancel()
-        threading.Thread(target=self._run, name="raftmap lookup", daemon=True).start()
+
+    def start(self) -> None:
+        try:
+            threading.Thread(target=self._run, name="raftmap lookup", daemon=True).start()
+        except RuntimeError:
+            self._run()
 
     @property
     def is_old(self) -> bool:
-        return time.monotonic() > self._ended + KEPT
+        return now() > self._ended + KEPT
 
     def _run(self) -> None:
         try:
             found = socket.getaddrinfo(self._host, self._port, type=socket.SOCK_STREAM)
         except Exception as error:
-            self._ended = time.monotonic()
+            self._ended = now()
             self.found.set_exception(error)
         else:
-            self._ended = time.monotonic()
+            self._ended = now()
             self.found.set_result(list(found))
 
 

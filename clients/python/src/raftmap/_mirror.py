@@ -3,12 +3,17 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import threading
+from contextlib import suppress
 from types import TracebackType
 from typing import TypeVar
 
 from ._arguments import check_seconds
+from ._asyncio import within
+from ._blocking import BlockingGate, run
 from ._calls import Text
+from ._clock import now
 from ._errors import NotApplied
 from ._forks import renew_in_children
 from ._types import Changes, Entry, to_bytes
@@ -115,14 +120,15 @@ class Mirror(Mirrored):
 
     def _renew(self) -> None:
         super()._renew()
-        self._news, self._has_thread = threading.Condition(), False
+        self._news, self._has_thread, self._resuming = threading.Condition(), False, BlockingGate(1)
         # The parent's thread may have received changes that it had not applied yet.
         self._watch._start_over()
 
     def _resume(self) -> None:
         if self._has_thread:
             return
-        with self._news:
+        run(self._resuming.enter(math.inf))
+        try:
             if self._has_thread:
                 return
             try:
@@ -131,6 +137,8 @@ class Mirror(Mirrored):
             except NotApplied as error:
                 self._error = error
             self._start_thread()
+        finally:
+            self._resuming.leave()
 
     def changed(self, *, timeout: float | None = None) -> int | None:
         """Waits until something has changed since the last call, and returns the revision; `None` after `timeout`
@@ -203,11 +211,8 @@ class AsyncMirror(Mirrored):
             async with self._news:
                 await self._news.wait_for(lambda: self._has_news or self._watch.has_ended)
 
-        waiting = asyncio.ensure_future(wait())
-        try:
-            await asyncio.wait({waiting}, timeout=timeout)
-        finally:
-            waiting.cancel()
+        with suppress(TimeoutError):
+            await within(wait(), math.inf if timeout is None else now() + timeout)
         return self._take_news() if self._has_news else None
 
     async def close(self) -> None:

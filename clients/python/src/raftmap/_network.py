@@ -17,7 +17,7 @@ from ._batch import Alone, Batch, Part
 from ._calls import MEMBERS
 from ._cluster import Cluster, Server
 from ._connection import Connection
-from ._exchange import Exchange
+from ._exchange import Exchange, GoneAway
 from ._home import Mark, Verdict
 from ._http2 import ProtocolError
 from ._io import Io, LookupTimeout
@@ -81,6 +81,14 @@ class Network:
         for server in list(self._connections):
             if server.home.is_left:
                 self.retire(server)
+
+    def renew_credentials(self) -> bool:
+        """After a refusal: retires the connections with outdated credentials. Returns whether there are newer ones."""
+        access = self._settings.credentials.current()
+        for server, connections in list(self._connections.items()):
+            if any(connection.access is not access for connection in connections):
+                self.retire(server)
+        return self._settings.credentials.is_renewed
 
     async def refresh(self, server: Server, deadline: float, extra: float) -> None:
         """Asks a server for its cluster, the members and the leader."""
@@ -279,10 +287,8 @@ class Network:
         is_usual = not server.may_lead_nowhere
         end = self._io.now() + (CONNECT_TIMEOUT if is_usual else UNPROVEN_CONNECT_TIMEOUT)
         try:
-            tls, headers = self._settings.tls, self._settings.headers
-            connection = await _connection.connect(
-                self._io, server.endpoint, tls, headers, server.home, min(deadline, end)
-            )
+            access = self._settings.credentials.current()
+            connection = await _connection.connect(self._io, server.endpoint, access, server.home, min(deadline, end))
             await self._verify(server, connection, deadline, extra if is_usual else 0.0)
         except Failed as failed:
             if self._io.now() < deadline:
@@ -374,7 +380,8 @@ def _lost(server: str, exchange: Exchange, error: OSError | ProtocolError) -> Fa
         reason = f"the connection was lost: {_describe(error)}"
     else:
         reason = f"the response is not valid HTTP/2: {error}"
-    return Failed(server, reason, maybe_applied=exchange.is_sent)
+    following = Next.AGAIN if isinstance(error, GoneAway) else Next.ELSEWHERE
+    return Failed(server, reason, maybe_applied=exchange.is_sent, next=following)
 
 
 def _certificate_refused(server: str, error: ssl.SSLError) -> Failed:

@@ -7,7 +7,10 @@ import os
 import re
 import ssl
 import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
+from typing import NamedTuple
 
 from ._errors import ConfigurationError
 
@@ -18,7 +21,28 @@ _CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-
 _KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----.+?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)
 
 
-def tls_context(ca: Pem, certificate: Pem | None, key: Pem | None) -> ssl.SSLContext:
+class Source(NamedTuple):
+    """A certificate, a key or a token, and the file that it was read from, if any."""
+
+    content: bytes
+    path: Path | None = None
+
+    @staticmethod
+    def of(given: Pem) -> Source:
+        if isinstance(given, bytes):
+            return Source(given)
+        if isinstance(given, str) and "-----BEGIN " in given:
+            return Source(given.encode())
+        # The program may change its directory. Links stay unresolved: Kubernetes renews a secret by replacing one.
+        path = Path(given).expanduser().absolute()
+        return Source(path.read_bytes(), path)
+
+    def again(self) -> Source:
+        """A pipe can be read only once, and a program may delete a file after it has created its client."""
+        return Source(self.path.read_bytes(), self.path) if self.path and self.path.is_file() else self
+
+
+def tls_context(ca: Source, certificate: Source | None, key: Source | None) -> ssl.SSLContext:
     """TLS 1.3 with servers whose certificates `ca` signed."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
@@ -27,7 +51,7 @@ def tls_context(ca: Pem, certificate: Pem | None, key: Pem | None) -> ssl.SSLCon
     context.set_alpn_protocols(["h2"])
     try:
         context.load_verify_locations(cadata=_sections(ca, _CERTIFICATE, "CA certificate").decode())
-    except ssl.SSLError as error:
+    except (ssl.SSLError, UnicodeError, TypeError) as error:
         raise ConfigurationError(f"the CA certificate is invalid: {error}") from error
     if certificate is not None and key is not None:
         _load_identity(context, certificate, key)
@@ -36,7 +60,7 @@ def tls_context(ca: Pem, certificate: Pem | None, key: Pem | None) -> ssl.SSLCon
     return context
 
 
-def _load_identity(context: ssl.SSLContext, certificate: Pem, key: Pem) -> None:
+def _load_identity(context: ssl.SSLContext, certificate: Source, key: Source) -> None:
     chain = _sections(certificate, _CERTIFICATE, "client certificate")
     private = _sections(key, _KEY, "private key")
 
@@ -45,42 +69,51 @@ def _load_identity(context: ssl.SSLContext, certificate: Pem, key: Pem) -> None:
             f"the private key{_place(key)} is encrypted: decrypt it with `openssl pkey -in KEY -out DECRYPTED`"
         )
 
-    # The `ssl` module reads them from a file only. Nobody else can read this one.
-    handle, path = tempfile.mkstemp()
     try:
-        os.close(handle)
-        Path(path).write_bytes(chain + private)
-        context.load_cert_chain(path, password=password)
+        with _in_memory(chain + private) as path:
+            if path:
+                context.load_cert_chain(path, password=password)
+            elif certificate.path and key.path and certificate.path.is_file() and key.path.is_file():
+                context.load_cert_chain(certificate.path, key.path, password)
+            else:
+                with tempfile.TemporaryDirectory() as folder:
+                    path = Path(folder, "identity.pem")
+                    path.write_bytes(chain + private)
+                    context.load_cert_chain(path, password=password)
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
             reason = f"the private key{_place(key)} does not belong to the client certificate{_place(certificate)}"
             raise ConfigurationError(reason) from error
         raise ConfigurationError(f"the client certificate or its key is invalid: {error}") from error
-    finally:
-        Path(path).unlink()
 
 
-def _sections(source: Pem, kind: re.Pattern[bytes], name: str) -> bytes:
+@contextmanager
+def _in_memory(content: bytes) -> Iterator[Path | None]:
+    """The `ssl` module reads keys only from files. Linux has files that need no writable disk."""
+    handle = None
+    with suppress(AttributeError, OSError):
+        handle = os.memfd_create("raftmap")
+    if handle is None:
+        yield None
+        return
+    with os.fdopen(handle, "wb") as file:
+        file.write(content)
+        file.flush()
+        path = Path(f"/proc/self/fd/{handle}")
+        yield path if os.access(path, os.R_OK) else None
+
+
+def _sections(source: Source, kind: re.Pattern[bytes], name: str) -> bytes:
     """The sections of a PEM that are of this kind, without what surrounds them."""
-    found = kind.findall(_read(source))
+    found = kind.findall(source.content)
     if not found:
         raise ConfigurationError(f"there is no {name} in PEM format{_place(source, ' in ')}")
     return b"\n".join(found) + b"\n"
 
 
-def _read(source: Pem) -> bytes:
-    if isinstance(source, bytes):
-        return source
-    if isinstance(source, str) and "-----BEGIN " in source:
-        return source.encode()
-    return Path(source).expanduser().read_bytes()
-
-
-def _place(source: Pem, before: str = " ") -> str:
+def _place(source: Source, before: str = " ") -> str:
     """The name of the file, if there is one."""
-    if isinstance(source, bytes) or "-----BEGIN " in str(source):
-        return ""
-    return f"{before}{source}"
+    return f"{before}{source.path}" if source.path else ""
 
 
 def in_folder(folder: str | os.PathLike[str], file_name: str) -> Path:
@@ -94,15 +127,11 @@ def in_folder(folder: str | os.PathLike[str], file_name: str) -> Path:
     raise FileNotFoundError(2, f"No such file or directory{hint}", str(path))
 
 
-def read_token(path: Path) -> str:
-    """The text of a token file. Editors and shells of Windows add a byte-order mark, or write UTF-16."""
-    content = path.read_bytes()
-    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return content.decode("utf-16" if is_utf16 else "utf-8-sig", errors="replace")
-
-
-def bearer(token: str) -> str:
+def bearer(content: bytes) -> str:
     """The header for a token."""
+    # Editors and shells of Windows add a byte-order mark, or write UTF-16.
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    token = content.decode("utf-16" if is_utf16 else "utf-8-sig", errors="replace")
     # In a file that `raftmap token` wrote, its hash follows on a line of its own.
     text = token.strip().partition("\n")[0].strip()
     # The error does not show it, because it is a secret.

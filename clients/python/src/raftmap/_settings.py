@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import ssl
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
@@ -11,6 +10,7 @@ from typing import TypeVar
 
 from . import _endpoints, _security
 from ._arguments import check_flag, check_map_name, check_seconds, warn
+from ._credentials import Credentials
 from ._endpoints import Endpoint
 from ._errors import ConfigurationError
 from ._security import Pem
@@ -23,10 +23,7 @@ _TRUE, _FALSE = ("y", "yes", "t", "true", "on", "1"), ("n", "no", "f", "false", 
 @dataclass(frozen=True)
 class Settings:
     endpoints: list[Endpoint]
-    #: `None`: connections are not encrypted.
-    tls: ssl.SSLContext | None
-    #: Sent with each request.
-    headers: list[tuple[str, str]]
+    credentials: Credentials
     timeout: float
     attempt_timeout: float
     discover: bool
@@ -44,7 +41,7 @@ class Configured:
         ca: Pem | None = None,
         certificate: Pem | None = None,
         key: Pem | None = None,
-        token: str | None = None,
+        token: str | os.PathLike[str] | None = None,
         timeout: float = 10.0,
         attempt_timeout: float = 2.0,
         discover: bool = True,
@@ -59,7 +56,7 @@ class Configured:
             ca: The CA certificate, instead of `certs`. This and the next two are PEM, or the path of a file.
             certificate: The client certificate.
             key: Its private key.
-            token: A user's token, instead of a client certificate.
+            token: A user's token, instead of a client certificate. A `Path` names a file that contains it.
             timeout: Seconds that a call can take, with all its attempts.
             attempt_timeout: Seconds after which an attempt without a response moves to another server. Large requests
                 and slow servers have more time.
@@ -67,6 +64,7 @@ class Configured:
             map: The map to read and write. The default map has the empty name.
 
         Without `certs` and `ca`, connections are not encrypted. This is for servers that run with `--insecure`.
+        Files are read again for each new connection.
 
         Raises:
             ConfigurationError: If an argument is invalid.
@@ -91,8 +89,7 @@ class Configured:
             raise ConfigurationError("a token needs TLS, and so a CA certificate: it would be sent unencrypted")
         self._settings = Settings(
             endpoints=_endpoints.parse_all(endpoints, tls=ca is not None),
-            tls=_security.tls_context(ca, certificate, key) if ca is not None else None,
-            headers=[("authorization", _security.bearer(token))] if token is not None else [],
+            credentials=Credentials(ca, certificate, key, Path(token) if isinstance(token, os.PathLike) else token),
             timeout=timeout,
             attempt_timeout=attempt_timeout,
             discover=discover,
@@ -116,9 +113,8 @@ class Configured:
         `RAFTMAP_TIMEOUT_MS` is the default of `timeout`. `RAFTMAP_MAP` names the map to use instead of the default one.
         """
         certs, name, ca = _variable("CERTS"), _variable("AS"), _variable("CA")
-        certificate, key, token = _variable("CERT"), _variable("KEY"), _variable("TOKEN")
-        if token_file := _variable("TOKEN_FILE"):
-            token = _security.read_token(Path(token_file))
+        certificate, key, token_file = _variable("CERT"), _variable("KEY"), _variable("TOKEN_FILE")
+        token = Path(token_file) if token_file else _variable("TOKEN")
         if timeout is None:
             timeout = _milliseconds("TIMEOUT_MS", 10_000) / 1000
         if _is_true("INSECURE"):
