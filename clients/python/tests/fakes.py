@@ -75,7 +75,7 @@ class FakeServer:
 
     def respond(self, name: str, message: Mapping[str, Any]) -> Response:
         self.requests.append((name, message))
-        response = self.calls[name]
+        response = self.calls.get(name, failure("UNSUPPORTED"))
         return response(message) if callable(response) else response
 
 
@@ -121,10 +121,12 @@ class FakeChannel:
             elif isinstance(event, DataReceived):
                 self._bodies[event.stream_id] += event.data
                 self._http.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
+                if self._paths[event.stream_id].endswith("Ranges/Read"):
+                    self._respond(event.stream_id, self._server.respond("Read", json.loads(event.data[5:])))
             elif isinstance(event, StreamEnded):
                 method, body = self._paths[event.stream_id].rpartition("/")[2], self._bodies[event.stream_id]
                 # The messages of a stream are in envelopes.
-                message = json.loads(body[5:] if method in ("Scan", "Pipeline") else body)
+                message = json.loads(body[5:] if method in ("Scan", "Count", "Pipeline") else body)
                 if method == "Pipeline" and method not in self._server.calls:
                     self._serve_pipeline(event.stream_id, message)
                 else:
@@ -167,7 +169,7 @@ class FakeChannel:
             return
         failed = "error" in response
         content = json.dumps({"details": response["error"]} if failed else response).encode()
-        if self._paths[stream].endswith("/Scan") and not failed:
+        if self._paths[stream].endswith(("/Scan", "/Read", "/Count")) and not failed:
             content = Envelopes.wrap(content) + END
         with suppress(H2Error):
             self._http.send_headers(stream, [(":status", "400" if failed else "200"), *self._server.headers.items()])

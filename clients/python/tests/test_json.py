@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import math
 from dataclasses import InitVar, dataclass, field
-from datetime import date
 from typing import Annotated, Any, Literal, NewType, Optional, TypedDict
 
 import pytest
@@ -36,11 +35,6 @@ class Counted:
 @dataclass
 class Seeded:
     seed: InitVar[int]
-
-
-@dataclass
-class Dated:
-    day: date
 
 
 class User(TypedDict):
@@ -122,7 +116,6 @@ def test_a_value_that_contains_itself_is_refused() -> None:
         (Any, b"[1e999]", "finite"),
         (float, b"9007199254740993", "exactly"),
         (Tree, b"{}", "lacks the field 'name'"),
-        (Tree, b'{"name":"a","acorns":1}', r"\['acorns'\] is not a field of Tree"),
         (User, b'{"name":"ann","age":"3"}', r"\['age'\] must be int"),
     ],
 )
@@ -131,9 +124,7 @@ def test_a_stored_value_of_another_type_is_refused(kind: Any, stored: bytes, rea
         Json(kind).decode(stored)
 
 
-@pytest.mark.parametrize(
-    "kind", [bytes, set[int], tuple[int, int], dict[int, str], list[date], Dated, Seeded, Tree | User, "int", 0]
-)
+@pytest.mark.parametrize("kind", [complex, list[object], dict[float, str], Seeded, Tree | User, "int", 0])
 def test_an_unsupported_type_is_refused_when_the_map_is_made(kind: Any) -> None:
     with Client("127.0.0.1:1") as client, pytest.raises(TypeError, match="Pass a codec"):
         client.typed("m", str, kind)

@@ -20,7 +20,7 @@ RESPONSES: dict[str, Any] = {
     "DropMap": {"revision": "5", "dropped": True},
     "Txn": {"revision": "5", "succeeded": True, "results": [{}]},
     "WatchPage": {"through": "5", "reset": True},
-    "Scan": {"revision": "5", "entries": [ENTRY["entry"]], "done": True},
+    "Read": {"revision": "5", "entries": [ENTRY["entry"]], "done": True},
 }
 
 
@@ -48,7 +48,7 @@ def test_each_request_names_its_map(kind: Any, name: str) -> None:
         kind(server.address, timeout=PATIENCE) as client,
     ):
         use(client.map("other").map(name))
-        named = {(method, request.get("map", "")) for method, request in server.requests}
+        named = {(method, request.get("scan", request).get("map", "")) for method, request in server.requests}
         cluster = {("Members", ""), ("OpenSession", ""), ("Maps", "")}
         assert named - cluster == {(method, name) for method in RESPONSES}
         server.requests.clear()

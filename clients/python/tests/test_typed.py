@@ -133,21 +133,26 @@ def test_clients_that_race_do_not_get_the_same_entry(servers: Servers, raw: Clie
 
 def test_no_method_asks_for_more_than_it_needs() -> None:
     page: Any = {"entries": [{"key": "YQ==", "value": "MQ=="}, {"key": "Yg==", "value": "Mg=="}], "done": True}
-    with MockServer(Scan=page, ScanPage=page, DropMap={"revision": "5"}) as server, Client(server.address) as client:
+    with (
+        MockServer(Read=page, Count={"keys": "2", "done": True}, ScanPage=page, DropMap={"revision": "5"}) as server,
+        Client(server.address) as client,
+    ):
         stock = client.typed("stock", str, int)
         client.members()
         for action, expected in [
-            (lambda: [item for item in stock.items()], [("Scan", False)]),  # noqa: C416
-            (lambda: 2 in stock.values(), [("Scan", False)]),
-            (lambda: stock == {"a": 1, "b": 2}, [("Scan", False)]),
-            (lambda: len(stock), [("Scan", True)]),
+            (lambda: [item for item in stock.items()], [("Read", False)]),  # noqa: C416
+            (lambda: 2 in stock.values(), [("Read", False)]),
+            (lambda: stock == {"a": 1, "b": 2}, [("Read", False)]),
+            (lambda: len(stock), [("Count", None)]),
             (lambda: bool(stock), [("ScanPage", True)]),
             (lambda: repr(stock), []),
             (stock.clear, [("OpenSession", None), ("DropMap", None)]),
         ]:
             server.requests.clear()
             action()
-            assert [(name, sent.get("keysOnly")) for name, sent in server.requests if name != "Members"] == expected
+            assert [
+                (name, sent.get("scan", sent).get("keysOnly")) for name, sent in server.requests if name != "Members"
+            ] == expected
 
 
 def test_a_range_is_in_key_order(typed: Any) -> None:
@@ -320,9 +325,14 @@ def test_a_function_cannot_write_its_own_key(raw: Client, name: str) -> None:
         lambda stock: stock.update("a", 1),
         lambda stock: stock.update("a", abs, 0),
         lambda stock: stock.update("a", abs, default="0"),
-        lambda stock: stock.update("a", abs, default=0, ttl=60),
+        lambda stock: stock.update("a", abs, default=0, ttl="60"),
         lambda stock: stock.update({"a": 1}, abs),
-        lambda stock: stock.update({"a": 1}, ttl=60),
+        lambda stock: stock.update({"a": 1}, default=60),
+        lambda stock: stock.update(ttl=60),
+        lambda stock: stock.setdefault("a", 1, ttl=True),
+        lambda stock: stock.get_many("ab"),
+        lambda stock: stock.keys(prefix=b"a"),
+        lambda stock: stock.items(resume=1),
         lambda stock: stock.update({"a": 1, "b": "2"}),
         lambda stock: stock.transact("ab", len),
         lambda stock: stock.transact(len, ["a"]),

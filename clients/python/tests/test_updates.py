@@ -168,7 +168,7 @@ def test_callers_do_not_wait_one_timeout_each_while_the_cluster_is_down() -> Non
     with MockServer(Get=failure("NO_QUORUM")) as server:
         errors = asyncio.run(main(server.address))
     assert {type(error) for error in errors} == {NotApplied}
-    assert "behind other updates of its keys, which failed" in errors[-1].reason
+    assert {error.code for error in errors} == {"NO_QUORUM"}
 
 
 def update(server: FakeServer, function: Callable[[int], int] = increment) -> Any:

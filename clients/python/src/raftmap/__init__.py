@@ -19,6 +19,7 @@ from ._coding import Codec
 from ._errors import ConfigurationError, DecodeError, NotApplied, NotFree, OutcomeUnknown, RaftmapError
 from ._lock import AsyncLock, Lock
 from ._mirror import AsyncMirror, Mirror
+from ._transaction import AsyncTransaction, AsyncTransactionMap, Transaction, TransactionMap
 from ._typed_map import TypedMap
 from ._typed_mirror import AsyncTypedMirror, TypedMirror
 from ._typed_watch import AsyncTypedWatch, TypedChange, TypedChanges, TypedWatch
@@ -52,6 +53,8 @@ __all__ = [
     "AsyncLock",
     "AsyncMirror",
     "AsyncScan",
+    "AsyncTransaction",
+    "AsyncTransactionMap",
     "AsyncTypedMap",
     "AsyncTypedMirror",
     "AsyncTypedWatch",
@@ -78,6 +81,8 @@ __all__ = [
     "RaftmapError",
     "Role",
     "Scan",
+    "Transaction",
+    "TransactionMap",
     "TypedChange",
     "TypedChanges",
     "TypedMap",

@@ -5,6 +5,10 @@ from __future__ import annotations
 import sys
 import warnings
 from numbers import Integral
+from typing import Any
+
+#: An argument that was not given.
+MISSING: Any = object()
 
 
 def warn(message: str) -> None:

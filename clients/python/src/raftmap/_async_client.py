@@ -12,7 +12,7 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from . import _calls as calls
-from ._arguments import check_leader_value, check_map_name
+from ._arguments import MISSING, check_flag, check_leader_value, check_map_name
 from ._async_typed_map import AsyncTypedMap
 from ._asyncio import AsyncioIo
 from ._calls import Call, Text
@@ -21,9 +21,13 @@ from ._core import Core
 from ._errors import ClientClosed
 from ._forks import renew_in_children
 from ._lock import AsyncLock
+from ._loops import Loop, iterate_async
 from ._mirror import AsyncMirror
 from ._pages import Pages
+from ._pydantic import Adapter
 from ._settings import Configured
+from ._transact import Transact
+from ._transaction import AsyncTransaction
 from ._types import Cleared, Committed, Condition, Entry, Members, Operation, Written
 from ._watch import AsyncWatch
 
@@ -60,7 +64,7 @@ class AsyncClient(Configured):
     if TYPE_CHECKING:
         # Older type checkers know only the first form, which excludes unions.
         @overload
-        def typed(self, name: str, keys: type[K], values: type[V] | Codec[V]) -> AsyncTypedMap[K, V]: ...
+        def typed(self, name: str, keys: type[K], values: type[V] | Codec[V] | Adapter[V]) -> AsyncTypedMap[K, V]: ...
         @overload
         def typed(self, name: str, keys: type[K], values: TypeForm[V]) -> AsyncTypedMap[K, V]: ...
 
@@ -123,6 +127,11 @@ class AsyncClient(Configured):
     ) -> int | None:
         return await self._call(calls.compare_and_swap(key, revision, value, ttl), timeout)
 
+    @overload
+    async def transact(
+        self, function: Callable[[AsyncTransaction], Awaitable[T]], /, *, timeout: float | None = None
+    ) -> T: ...
+    @overload
     async def transact(
         self,
         conditions: Iterable[Condition],
@@ -131,7 +140,21 @@ class AsyncClient(Configured):
         *,
         wait: float = 0.0,
         timeout: float | None = None,
-    ) -> Committed:
+    ) -> Committed: ...
+    async def transact(
+        self,
+        conditions: Any,
+        then: Any = MISSING,
+        otherwise: Any = (),
+        *,
+        wait: float = 0.0,
+        timeout: float | None = None,
+    ) -> Any:
+        if calls.is_function(conditions, then, otherwise, wait):
+            running = Transact(self._core, timeout).run(
+                lambda attempt: AsyncTransaction(self, attempt)._run(conditions)
+            )
+            return await running
         call = calls.transact(conditions, then, otherwise, wait)
         return await self._core().transact(call, wait, timeout)
 
@@ -146,10 +169,12 @@ class AsyncClient(Configured):
         keys_only: bool = False,
         stale: bool = False,
         min_revision: int = 0,
+        resume: bool = False,
         timeout: float | None = None,
     ) -> AsyncScan:
+        check_flag("resume", resume)
         request = calls.scan(prefix, start, end, limit, reverse, keys_only, stale, min_revision)
-        return AsyncScan(lambda: self._core().scan(request, timeout))
+        return AsyncScan(lambda: Loop(self._core, request, timeout, resume=resume))
 
     def watch(
         self,
@@ -236,9 +261,13 @@ class AsyncClient(Configured):
 class AsyncScan:
     """The entries of a scan, for `async for`. Each iteration loads them anew, page by page."""
 
-    def __init__(self, open: Callable[[], Awaitable[Pages]]) -> None:
+    def __init__(self, open: Callable[[], Loop]) -> None:
         self._open = open
-        self._pages: Pages | None = None
+        self._loop: Loop | None = None
+
+    @property
+    def _pages(self) -> Pages | None:
+        return self._loop.pages if self._loop else None
 
     @property
     def revision(self) -> int:
@@ -250,11 +279,6 @@ class AsyncScan:
         """After the last entry: whether others remain beyond the limit."""
         return self._pages.more if self._pages else False
 
-    async def __aiter__(self) -> AsyncIterator[Entry]:
-        pages = self._pages = await self._open()
-        try:
-            while (page := await pages.next()) is not None:
-                for entry in page:
-                    yield entry
-        finally:
-            pages.close()
+    def __aiter__(self) -> AsyncIterator[Entry]:
+        self._loop = self._open()
+        return iterate_async(self._loop, lambda entry: entry)

@@ -6,12 +6,12 @@ from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, overload
 
-from ._calls import Message
+from ._arguments import MISSING
 from ._coding import Coding, K, V
-from ._typed import ALL_ENTRIES, ALL_KEYS, MISSING, TypedCalls, natural
+from ._loops import iterate_async
+from ._typed import TypedCalls, natural
 from ._typed_mirror import AsyncTypedMirror
 from ._typed_watch import AsyncTypedWatch
-from ._types import Entry
 
 if TYPE_CHECKING:
     from ._async_client import AsyncClient
@@ -53,6 +53,16 @@ class AsyncTypedMap(Generic[K, V]):
     async def is_empty(self) -> bool:
         return await self._calls.is_empty()
 
+    @overload
+    async def get_many(self, keys: Iterable[K], /) -> list[V | None]: ...
+    @overload
+    async def get_many(self, keys: Iterable[K], /, default: V | T) -> list[V | T]: ...
+    async def get_many(self, keys: Iterable[K], /, default: Any = None) -> Any:
+        return await self._calls.get_many(keys, default)
+
+    async def ttl(self, key: K) -> float | None:
+        return await self._calls.ttl(key)
+
     async def put(self, key: K, value: V, *, ttl: float | timedelta | None = None) -> None:
         await self._calls.put(key, value, ttl)
 
@@ -73,51 +83,62 @@ class AsyncTypedMap(Generic[K, V]):
     async def popitem(self) -> tuple[K, V]:
         return await self._calls.popitem()
 
-    async def setdefault(self, key: K, default: V, /) -> V:
-        return await self._calls.setdefault(key, default)
+    async def setdefault(self, key: K, default: V, /, *, ttl: float | timedelta | None = None) -> V:
+        return await self._calls.setdefault(key, default, ttl)
 
     async def clear(self) -> None:
         await self._calls.clear()
 
-    def keys(self) -> AsyncIterator[K]:
-        return self._scan(ALL_KEYS, lambda entry: self._coding.read_key(entry.key))
+    def keys(
+        self, *, prefix: K | None = None, reverse: bool = False, limit: int | None = None, resume: bool = False
+    ) -> AsyncIterator[K]:
+        loop = self._calls.loop(None, None, prefix, reverse, limit, resume, keys_only=True)
+        return iterate_async(loop, lambda entry: self._coding.read_key(entry.key))
 
-    def items(self) -> AsyncIterator[tuple[K, V]]:
-        return self.range()
+    def items(
+        self, *, prefix: K | None = None, reverse: bool = False, limit: int | None = None, resume: bool = False
+    ) -> AsyncIterator[tuple[K, V]]:
+        return self.range(prefix=prefix, reverse=reverse, limit=limit, resume=resume)
 
-    def values(self) -> AsyncIterator[V]:
-        return self._scan(ALL_ENTRIES, self._coding.read)
+    def values(
+        self, *, prefix: K | None = None, reverse: bool = False, limit: int | None = None, resume: bool = False
+    ) -> AsyncIterator[V]:
+        return iterate_async(self._calls.loop(None, None, prefix, reverse, limit, resume), self._coding.read)
 
     def range(
-        self, start: K | None = None, end: K | None = None, *, reverse: bool = False, limit: int | None = None
+        self,
+        start: K | None = None,
+        end: K | None = None,
+        *,
+        prefix: K | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        resume: bool = False,
     ) -> AsyncIterator[tuple[K, V]]:
-        return self._scan(self._calls.range(start, end, reverse, limit), self._coding.read_item)
+        return iterate_async(self._calls.loop(start, end, prefix, reverse, limit, resume), self._coding.read_item)
 
     @overload
-    async def update(self, key: K, function: Callable[[V], V], /, *, default: V) -> V: ...
+    async def update(
+        self, key: K, function: Callable[[V], V], /, *, default: V, ttl: float | timedelta | None = None
+    ) -> V: ...
     @overload
-    async def update(self, key: K, function: Callable[[V | None], V], /) -> V: ...
+    async def update(
+        self, key: K, function: Callable[[V | None], V], /, *, ttl: float | timedelta | None = None
+    ) -> V: ...
     @overload
-    async def update(self, entries: Mapping[K, V] | Iterable[tuple[K, V]], /) -> None: ...
+    async def update(
+        self, entries: Mapping[K, V] | Iterable[tuple[K, V]], /, *, ttl: float | timedelta | None = None
+    ) -> None: ...
     async def update(self, first: Any, function: Any = MISSING, /, **keywords: Any) -> Any:
         return await self._calls.update(first, function, keywords)
 
-    async def transact(self, keys: Iterable[K], function: Callable[[dict[K, V]], T]) -> T:
-        return await self._calls.transact(keys, function)
+    async def transact(
+        self, keys: Iterable[K], function: Callable[[dict[K, V]], T], *, ttl: float | timedelta | None = None
+    ) -> T:
+        return await self._calls.transact(keys, function, ttl)
 
     def watch(self, *, after: int = 0) -> AsyncTypedWatch[K, V]:
         return AsyncTypedWatch(self._client.watch(after=natural("after", after)), self._coding)
 
     async def mirror(self) -> AsyncTypedMirror[K, V]:
         return AsyncTypedMirror(await self._client.mirror(), self._coding)
-
-    async def _scan(self, request: Message | None, read: Callable[[Entry], T]) -> AsyncIterator[T]:
-        if request is None:
-            return
-        pages = await self._calls.scan(request)
-        try:
-            while (page := await pages.next()) is not None:
-                for entry in page:
-                    yield read(entry)
-        finally:
-            pages.close()

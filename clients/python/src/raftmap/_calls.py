@@ -9,7 +9,7 @@ from datetime import timedelta
 from typing import Any, Generic, TypeVar
 
 from . import _messages as messages
-from ._arguments import check_flag, check_integer, check_seconds
+from ._arguments import MISSING, check_flag, check_integer, check_seconds
 from ._home import Home
 from ._messages import encode, extended
 from ._types import (
@@ -62,6 +62,7 @@ OPEN_SESSION: Call[tuple[str, int]] = Call(
 MAPS: Call[list[str]] = Call("Map/Maps", b"{}", lambda response: list(response.get("maps", [])))
 #: The methods that are for the whole cluster, and not for one map.
 OF_CLUSTER = {MEMBERS.method, OPEN_SESSION.method, MAPS.method}
+OF_CLUSTER |= {"Transactions/Get", "Transactions/Hold", "Transactions/Commit"}
 CLEAR: Call[Cleared] = Call(
     "Map/DropMap", b"{}", lambda response: Cleared(_revision(response), response.get("dropped", False)), is_write=True
 )
@@ -160,6 +161,17 @@ def pop(key: Text) -> Call[Entry | None]:
     return Call("Map/Delete", request, lambda response: messages.entries(response["previous"], 1)[0], is_write=True)
 
 
+def is_function(first: object, then: object, otherwise: object, wait: float) -> bool:
+    """Tells the two forms of `transact` apart."""
+    if not callable(first) or isinstance(first, Iterable):
+        if then is MISSING:
+            raise TypeError("transact takes a function, or conditions and operations")
+        return False
+    if then is not MISSING or otherwise or wait:
+        raise TypeError("transact(function) takes no further arguments, except `timeout`")
+    return True
+
+
 def transact(
     conditions: Iterable[Condition], then: Iterable[Operation], otherwise: Iterable[Operation] = (), wait: float = 0.0
 ) -> Call[Committed]:
@@ -186,35 +198,6 @@ def transact(
     }
     response = None if any(request.values()) else {**NOTHING, "succeeded": True}
     return Call("Map/Txn", encode(request), read, is_write=True, response=response)
-
-
-def replace(
-    found: Mapping[bytes, Entry | None], changes: Mapping[bytes, bytes | None], *, checks_expiry: bool
-) -> Call[Committed]:
-    """Sets or deletes keys and keeps their expiry, if all keys are still as they were found. Otherwise reads them."""
-    conditions: list[Message] = []
-    then: list[Message] = []
-    for key, entry in found.items():
-        name, expiry = messages.base64(key), entry.expires_at_ms if entry else None
-        conditions.append({"key": name, "revision": str(entry.revision if entry else 0)})
-        # A new expiry does not change the revision.
-        if entry and checks_expiry:
-            conditions.append({"key": name, "expiresAtMs": str(expiry or 0)})
-        if (value := changes.get(key)) is not None:
-            then.append({"put": messages.put_entry(key, value, 0)})
-            if expiry:
-                then.append({"expireAt": {"key": name, "timeMs": str(expiry)}})
-        elif key in changes:
-            then.append({"delete": name})
-
-    def read(response: Message) -> Committed:
-        succeeded = response.get("succeeded", False)
-        entries = [] if succeeded else messages.entries(response["results"], len(found))
-        return Committed(succeeded, _revision(response), entries)
-
-    otherwise = [{"get": messages.base64(key)} for key in found]
-    request = encode({"conditions": conditions, "then": then, "otherwise": otherwise})
-    return Call("Map/Txn", request, read, is_write=True)
 
 
 def compare_and_swap(key: Text, revision: int, value: Text, ttl: float | timedelta | None) -> Call[int | None]:
@@ -244,7 +227,7 @@ def scan(
         check_integer("limit", limit)
     check_flag("reverse", reverse)
     check_flag("keys_only", keys_only)
-    first, behind = _range(prefix, start, end)
+    first, behind = bounds(prefix, start, end)
     return {
         "start": messages.base64(first),
         "end": messages.base64(behind),
@@ -260,7 +243,7 @@ def watch(prefix: Text, keys: Iterable[Text] | None, start: Text, end: Text, key
     check_flag("keys_only", keys_only)
     ranges = [(key, key + b"\0") for key in map(to_bytes, _several(keys or ()))]
     if keys is None or prefix or start or end:
-        ranges.append(_range(prefix, start, end))
+        ranges.append(bounds(prefix, start, end))
     # To the servers, no range is all keys.
     if not ranges or any(behind and first >= behind for first, behind in ranges):
         raise ValueError("there is no key in the range to watch")
@@ -268,7 +251,7 @@ def watch(prefix: Text, keys: Iterable[Text] | None, start: Text, end: Text, key
     return {"ranges": encoded, "keysOnly": keys_only}
 
 
-def _range(prefix: Text, start: Text, end: Text) -> tuple[bytes, bytes]:
+def bounds(prefix: Text, start: Text, end: Text) -> tuple[bytes, bytes]:
     """What a prefix and limits have in common: the first key, and the first one behind it."""
     first, behind = to_bytes(prefix), _end_of_prefix(to_bytes(prefix))
     ends = [bound for bound in (behind, to_bytes(end)) if bound]

@@ -11,17 +11,21 @@ from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from . import _calls as calls
-from ._arguments import check_leader_value, check_map_name
+from ._arguments import MISSING, check_flag, check_leader_value, check_map_name
 from ._blocking import BlockingIo, run
 from ._calls import Call, Text
 from ._coding import Codec, Coding, K, V
-from ._core import SCAN_AHEAD_BYTES, Core
+from ._core import Core
 from ._errors import ClientClosed
 from ._forks import renew_in_children
 from ._lock import Lock
+from ._loops import Loop, iterate
 from ._mirror import Mirror
 from ._pages import Pages
+from ._pydantic import Adapter
 from ._settings import Configured
+from ._transact import Transact
+from ._transaction import Transaction
 from ._typed_map import TypedMap
 from ._types import Cleared, Committed, Condition, Entry, Members, Operation, Written
 from ._watch import Watch
@@ -64,7 +68,7 @@ class Client(Configured):
     if TYPE_CHECKING:
         # Older type checkers know only the first form, which excludes unions.
         @overload
-        def typed(self, name: str, keys: type[K], values: type[V] | Codec[V]) -> TypedMap[K, V]: ...
+        def typed(self, name: str, keys: type[K], values: type[V] | Codec[V] | Adapter[V]) -> TypedMap[K, V]: ...
         @overload
         def typed(self, name: str, keys: type[K], values: TypeForm[V]) -> TypedMap[K, V]: ...
 
@@ -73,7 +77,7 @@ class Client(Configured):
 
         stock = client.typed("stock", str, int)
 
-        `keys` is `str`, `bytes` or `int`. `values` is a type that JSON can hold, or a `Codec`.
+        `keys` is `str`, `bytes` or `int`. `values` is a type, a `TypeAdapter` of pydantic, or a `Codec`.
         """
         coding: Coding[K, Any] = Coding(name, keys, values)
         return TypedMap(self.map(name), coding)
@@ -158,6 +162,9 @@ class Client(Configured):
         """
         return self._call(calls.compare_and_swap(key, revision, value, ttl), timeout)
 
+    @overload
+    def transact(self, function: Callable[[Transaction], T], /, *, timeout: float | None = None) -> T: ...
+    @overload
     def transact(
         self,
         conditions: Iterable[Condition],
@@ -166,14 +173,37 @@ class Client(Configured):
         *,
         wait: float = 0.0,
         timeout: float | None = None,
-    ) -> Committed:
-        """Runs `then` if all conditions hold, else `otherwise`, in one atomic step.
+    ) -> Committed: ...
+    def transact(
+        self,
+        conditions: Any,
+        then: Any = MISSING,
+        otherwise: Any = (),
+        *,
+        wait: float = 0.0,
+        timeout: float | None = None,
+    ) -> Any:
+        """With a function: runs it as one transaction over any typed maps of this client, and returns its result.
+
+        def place(tx):
+            tx[stock]["tea"] -= 1
+            tx[orders][number] = "tea"
+
+        The writes are atomic and applied once. If another writer changes a key that the function has read, it runs
+        again. If it raises, nothing is written.
+
+        With conditions: runs `then` if all conditions hold, else `otherwise`, in one atomic step.
 
         client.transact([absent("seat/1")], [put("seat/1", "ann")], [get("seat/1")])
 
         Without `otherwise`, the transaction can wait until the conditions hold, for up to `wait` seconds beyond the
         timeout. If they never did, `succeeded` is false.
         """
+        if calls.is_function(conditions, then, otherwise, wait):
+            running = Transact(self._open_core, timeout).run(
+                lambda attempt: Transaction(self, attempt)._run(conditions)
+            )
+            return run(running)
         call = calls.transact(conditions, then, otherwise, wait)
         return run(self._open_core().transact(call, wait, timeout))
 
@@ -188,15 +218,21 @@ class Client(Configured):
         keys_only: bool = False,
         stale: bool = False,
         min_revision: int = 0,
+        resume: bool = False,
         timeout: float | None = None,
     ) -> Scan:
         """Returns the entries whose keys begin with `prefix`, in key order, all at one revision.
 
         `start` (inclusive) and `end` (exclusive) narrow the range. With `keys_only`, the values are empty. The entries
-        are loaded while you iterate over them.
+        are loaded while you iterate over them. With `resume`, the iteration continues at a later revision if its
+        server fails.
         """
+        check_flag("resume", resume)
         request = calls.scan(prefix, start, end, limit, reverse, keys_only, stale, min_revision)
-        return Scan(lambda ahead_bytes: run(self._open_core().scan(request, timeout, ahead_bytes)))
+        return Scan(
+            lambda: Loop(self._open_core, request, timeout, resume=resume),
+            lambda: run(self._open_core().scan(request, timeout)),
+        )
 
     def watch(
         self,
@@ -296,10 +332,14 @@ class Scan(Sequence[Entry]):
     loads and keeps all of them.
     """
 
-    def __init__(self, open: Callable[[float], Pages]) -> None:
-        self._open = open
+    def __init__(self, open: Callable[[], Loop], load: Callable[[], Pages]) -> None:
+        self._open, self._load_pages = open, load
         self._all: list[Entry] | None = None
-        self._pages: Pages | None = None
+        self._source: Loop | Pages | None = None
+
+    @property
+    def _pages(self) -> Pages | None:
+        return self._source.pages if isinstance(self._source, Loop) else self._source
 
     @property
     def revision(self) -> int:
@@ -315,12 +355,8 @@ class Scan(Sequence[Entry]):
         if self._all is not None:
             yield from self._all
             return
-        pages = self._pages = self._open(SCAN_AHEAD_BYTES)
-        try:
-            while (page := run(pages.next())) is not None:
-                yield from page
-        finally:
-            pages.close()
+        self._source = self._open()
+        yield from iterate(self._source, lambda entry: entry)
 
     def __len__(self) -> int:
         return len(self._load())
@@ -341,9 +377,9 @@ class Scan(Sequence[Entry]):
     def _load(self) -> list[Entry]:
         """All entries. If a server fails meanwhile, another one starts again."""
         if self._all is None:
-            pages = self._pages = self._open(math.inf)
+            pages = self._source = self._load_pages()
             loaded: list[Entry] = []
-            while (page := run(pages.next())) is not None:
+            while (page := run(pages.next(math.inf))) is not None:
                 loaded += page
             self._all = loaded
         return self._all

@@ -41,6 +41,8 @@ class Server:
     is_foreign: bool = False
     aside_until: float = -math.inf
     failures: int = 0
+    #: Until when loops use `Map/Scan` there.
+    unpaced_until: float = -math.inf
 
     @property
     def may_lead_nowhere(self) -> bool:

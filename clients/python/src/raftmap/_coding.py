@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
-from typing import Any, Generic, Protocol, TypeVar, get_origin
+from typing import Any, Generic, NamedTuple, Protocol, TypeVar, get_origin
 
+from . import _kept_fields
 from ._errors import DecodeError
 from ._json import Json
+from ._pydantic import Pydantic, is_adapter, is_model
 from ._types import Entry
 
 K = TypeVar("K", bound=str | bytes | int)
@@ -26,6 +28,31 @@ class Codec(Protocol[V]):
     def decode(self, data: bytes, /) -> V: ...
 
 
+class Original(NamedTuple):
+    """A value that was read in order to be changed."""
+
+    stored: bytes
+    #: As its type writes it, which lacks unknown fields. `None` if it cannot: the value can still be replaced.
+    encoded: bytes | None
+
+
+class Origins:
+    """A value that a function moves to another key takes its unknown fields along."""
+
+    def __init__(self) -> None:
+        self._by_id: dict[int, tuple[object, Original]] = {}
+
+    def add(self, value: V, original: Original) -> V:
+        # Equal numbers and texts can be one object.
+        if original.stored.lstrip()[:1] in (b"{", b"[") and original.encoded not in (b"[]", b"null"):
+            self._by_id[id(value)] = value, original
+        return value
+
+    def of(self, value: object) -> Original | None:
+        known = self._by_id.get(id(value))
+        return known[1] if known else None
+
+
 class Coding(Generic[K, V]):
     """The types of one map."""
 
@@ -37,11 +64,8 @@ class Coding(Generic[K, V]):
             keys = keys.__supertype__
         if keys not in (str, bytes, int):
             raise TypeError(f"the key type must be str, bytes or int, not {keys!r}")
-        self.name, self._keys = name, keys
-        is_codec = hasattr(values, "encode") and hasattr(values, "decode")
-        self._codec: Codec[V] = (
-            values if is_codec and not isinstance(get_origin(values) or values, type) else Json(values)
-        )
+        self.name, self._keys, self.values = name, keys, values
+        self._codec: Codec[V] = _codec_of(values)
 
     def key(self, key: K) -> bytes:
         if type(key) is not self._keys and (not isinstance(key, self._keys) or isinstance(key, bool)):
@@ -63,6 +87,48 @@ class Coding(Generic[K, V]):
         if not isinstance(data, bytes):
             raise TypeError(f"the codec of the map {self.name!r} must return bytes, not {type(data).__name__}")
         return data
+
+    def open(self, key: bytes, stored: bytes) -> tuple[V, Original]:
+        """Reads a value that may be changed."""
+        value = self.read_value(key, stored)
+        return value, Original(stored, self.encoded(value))
+
+    def original(self, stored: bytes) -> Original | None:
+        """`None` for a value of another type, which can always be overwritten."""
+        try:
+            return self.open(b"", stored)[1]
+        except DecodeError:
+            return None
+
+    def encoded(self, value: V) -> bytes | None:
+        """`None` if the value cannot be written."""
+        try:
+            return self._codec.encode(value)
+        except (TypeError, ValueError):
+            return None
+
+    def replacement(self, key: K, value: V, original: Original | None) -> bytes:
+        """The bytes of a value, with the fields of its original that the type does not know."""
+        data = self.value(key, value)
+        if original is None or original.stored == original.encoded:
+            return data
+        if data == original.encoded:
+            return original.stored
+        try:
+            return _kept_fields.keep(original.stored, original.encoded, data, self._recode)
+        except _kept_fields.WouldDrop as error:
+            raise ValueError(f"cannot write the key {key!r} of the map {self.name!r}: {error}") from None
+
+    def _recode(self, data: bytes) -> bytes | None:
+        try:
+            return self._codec.encode(self._codec.decode(data))
+        except Exception:
+            return None
+
+    def prefix(self, prefix: K) -> bytes:
+        if self._keys is int:
+            raise TypeError(f"the keys of the map {self.name!r} are int, which have no prefix: use `start` and `end`")
+        return self.key(prefix)
 
     def read_key(self, stored: bytes) -> K:
         key: Any = stored
@@ -103,6 +169,14 @@ class Coding(Generic[K, V]):
             return repr(self.read_key(stored))
         except DecodeError:
             return repr(stored)
+
+
+def _codec_of(values: Any) -> Codec[Any]:
+    if is_model(values) or is_adapter(values):
+        return Pydantic(values)
+    is_codec = hasattr(values, "encode") and hasattr(values, "decode")
+    codec: Codec[Any] = values if is_codec and not isinstance(get_origin(values) or values, type) else Json(values)
+    return codec
 
 
 def _integer(stored: bytes) -> int:

@@ -21,6 +21,10 @@ from ._tls import ALERT, ProtocolMismatch, Tls
 IDLE_MAX = 10.0
 #: The caller of a larger request does not read its response itself: it may be busy sending when the server responds.
 BRIEF_BYTES_MAX = 32 << 10
+#: Further room for the responses of a request that stays open: more than two pages with the largest values.
+OPEN_WINDOW = 256 << 20
+#: Seconds that `drop` waits for the lock.
+DROP_PATIENCE = 0.1
 #: The header, up to the length of its value.
 _TIMEOUT_HEADER = encode_headers([("connect-timeout-ms", "")])[:-1]
 
@@ -40,6 +44,7 @@ class Connection:
         self._tls = Tls(context, endpoint.host) if context else None
         self._http = Http2()
         self._exchanges: dict[int, Exchange] = {}
+        self._dropped: list[Exchange] = []
         self._channel: Channel | None = None
         self._ready = io.flag()
         self._is_retired = self._has_received = self._is_pinged = False
@@ -70,6 +75,11 @@ class Connection:
         return self._error
 
     @property
+    def is_responsive(self) -> bool:
+        """Whether no ping awaits its response."""
+        return not (self._error or self._is_pinged)
+
+    @property
     def is_over(self) -> bool:
         return self._error is not None
 
@@ -90,12 +100,20 @@ class Connection:
                 raise TimeoutError
 
     def request(
-        self, method: str, content: str, body: bytes, until: float, wait: float = 0.0, is_brief: bool = False
+        self,
+        method: str,
+        content: str,
+        body: bytes,
+        until: float,
+        wait: float = 0.0,
+        is_brief: bool = False,
+        stays_open: bool = False,
     ) -> Exchange | None:
         """Sends a request, unless the connection takes no more. What its server has no room for follows when it has.
 
         The response has to begin by `until`, which includes `wait` seconds in which the server waits. With `is_brief`,
-        the caller waits for the whole response, and no other thread ends the request.
+        the caller waits for the whole response, and no other thread ends the request. If it `stays_open`,
+        `send_more` adds to it.
         """
         channel, now = self._channel, self._io.now()
         assert channel is not None
@@ -109,11 +127,15 @@ class Connection:
             if self._mark is not self._home.mark:
                 self._mark, self._heads = self._home.mark, {}
             head = self._heads.get(method) or self._encode_head(method, content)
-            stream, unsent = self._http.request(b"%s%c%s" % (head, len(timeout), timeout), body)
+            stream, unsent = self._http.request(b"%s%c%s" % (head, len(timeout), timeout), body, stays_open)
             if method == MEMBERS.method:
                 self._http.kept_headers[stream] = b""
             exchange = Exchange(self._io, self, stream, unsent, now, until)
-            if is_brief and not self._exchanges and len(body) <= BRIEF_BYTES_MAX:
+            if stays_open:
+                # Its reader asks for each response, so the server need never wait for room.
+                exchange.stays_open = True
+                self._http.grant(stream, OPEN_WINDOW)
+            elif is_brief and not self._exchanges and len(body) <= BRIEF_BYTES_MAX:
                 exchange.own_channel = channel
             self._exchanges[stream] = exchange
             self._write()
@@ -126,6 +148,14 @@ class Connection:
         headers = [*self._target, (":path", f"/raftmap.v1.{method}"), ("content-type", content)]
         headers += self.access.headers + self._home.headers
         return self._heads.setdefault(method, encode_headers(headers) + _TIMEOUT_HEADER)
+
+    def send_more(self, exchange: Exchange, data: bytes) -> None:
+        """Does nothing if the request has ended: its reader finds out."""
+        with self.lock:
+            if exchange.id in self._exchanges:
+                exchange.unsent = self._http.send(exchange.id, memoryview(bytes(exchange.unsent) + data))
+                self._write()
+        self._flush()
 
     def consumed(self, exchange: Exchange, size: int) -> None:
         """So much of a response was read, and the server can send more of it."""
@@ -151,6 +181,21 @@ class Connection:
             self._write()
             self._rest()
         self._flush()
+
+    def drop(self, exchange: Exchange) -> None:
+        """The same for a loop. The garbage collector can close one while its thread holds the lock."""
+        if exchange.id not in self._exchanges:
+            return
+        if self.lock.acquire(timeout=DROP_PATIENCE):
+            self.lock.release()
+            self.end(exchange)
+        else:
+            self._dropped.append(exchange)
+
+    def _end_dropped(self) -> None:
+        with suppress(IndexError):
+            while True:
+                self.end(self._dropped.pop())
 
     def ping(self) -> None:
         """Asks the server for a sign of life, unless an earlier ping still awaits one."""
@@ -195,6 +240,8 @@ class Connection:
             has_output = (self._http.output or self._tls) and self._write()
         if has_output:
             self._flush()
+        if self._dropped:
+            self._end_dropped()
         if self._error:
             self.close()
 
@@ -203,6 +250,7 @@ class Connection:
             self._fail(error or ConnectionResetError("the server closed the connection"))
 
     def tick(self) -> None:
+        self._end_dropped()
         now, uptime = self._io.now(), self._io.uptime()
         if uptime - now > self._asleep + AWAKE_PATIENCE:
             # The machine was suspended. The server has probably closed the connection meanwhile.
@@ -246,7 +294,7 @@ class Connection:
     def on_end(self, stream: int) -> None:
         if exchange := self._exchanges.get(stream):
             exchange.is_complete = True
-            if exchange.unsent:
+            if exchange.unsent or exchange.stays_open:
                 self._http.reset(stream)
             self._remove(exchange)
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import json
 import math
 import random
-from collections.abc import Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from copy import copy
 from typing import Any, TypeVar
 
@@ -25,7 +25,8 @@ from ._messages import encode, extended
 from ._network import Network
 from ._pages import Pages
 from ._poll import Poll
-from ._retry import NEXT_IN_SCAN, NEXT_IN_WATCH, Failed, History, Next
+from ._retry import NEXT_IN_SCAN, NEXT_IN_WATCH, Failed, History, Next, Run
+from ._scans import Scans
 from ._session import Session, Sessions, WaitingSessions
 from ._settings import Settings
 from ._types import Committed
@@ -40,22 +41,12 @@ WAIT_AT_ONCE = 20.0
 UNAWAITED_PAUSE = 0.5
 #: Those who lost the same server do not turn to the next one at the same moment.
 SPREAD = 0.1
-#: How much of a scan is read before its first entry is returned. Until then, a failure only delays it.
-SCAN_AHEAD_BYTES = 4 << 20
+#: A write that was held is not sent again with fewer seconds than this: its outcome would be unknown.
+HELD_MARGIN = 0.5
 #: For how many named maps a client keeps a `Core`.
 MAPS_KEPT = 256
 
-
-class Run(History):
-    """A call that runs."""
-
-    #: Until when its requests may wait at their server.
-    waits_until = -math.inf
-    #: Whether it has read the credentials again.
-    has_reloaded = False
-
-    def __init__(self, timeout: float, since: float, is_write: bool) -> None:
-        self.timeout, self.deadline, self._is_write = timeout, since + timeout, is_write
+_REPLACED = "the cluster was replaced by a new or restored one meanwhile"
 
 
 class Core:
@@ -65,6 +56,7 @@ class Core:
         self._settings, self._io = settings, io
         self._cluster = Cluster(settings.endpoints, discover=settings.discover, chance=random.random())
         self._network = Network(settings, io, self._cluster)
+        self._scans = Scans(self._network, io, settings.attempt_timeout)
         self._turns, self._waiting_places = io.turns(CALLS_MAX), io.gate(CALLS_MAX)
         self._sessions, self._waiting_sessions = Sessions(io.gate(1)), WaitingSessions(io)
         self._polls: set[Poll] = set()
@@ -122,6 +114,11 @@ class Core:
         run = self._run(timeout, is_write=call.is_write)
         return await (self._write(call, run, self._sessions) if call.is_write else self._read(call, run))
 
+    async def call_apart(self, call: Call[T]) -> T:
+        """The same for a write that other writes wait for, so it cannot share their session either."""
+        with self._waiting_sessions.one() as sessions:
+            return await self._write(call, self._run(None, is_write=True), sessions)
+
     async def transact(self, call: Call[Committed], wait: float, timeout: float | None) -> Committed:
         """The result of a transaction that waits until its conditions hold, but not longer than `wait` seconds."""
         if call.response is not None:
@@ -178,15 +175,27 @@ class Core:
             self._polls.discard(poll)
 
     async def scan(
-        self, request: Mapping[str, Any], timeout: float | None, ahead_bytes: float = SCAN_AHEAD_BYTES
+        self, request: Mapping[str, Any], timeout: float | None, *, is_paced: bool = False, home: Home | None = None
     ) -> Pages:
-        """Starts a scan."""
+        """Starts a scan. Unless it is paced by its reader, it is read to its end. An open one needs no turn."""
+        return await self._stream(self._scans.open if is_paced else self._scans.load, request, timeout, home)
+
+    async def count(self) -> int:
+        return await self._stream(self._scans.count, {}, None, None)
+
+    async def _stream(
+        self,
+        attempt: Callable[[bytes, Server, Run, float], Awaitable[T]],
+        request: Mapping[str, Any],
+        timeout: float | None,
+        home: Home | None,
+    ) -> T:
         body = extended(encode(request), self._map) if self._map else encode(request)
         run = await self._begin(timeout, is_write=False)
         try:
             while True:
                 try:
-                    return await self._attempt_scan(body, run, ahead_bytes, any_server="consistency" in request)
+                    return await self._attempt_stream(attempt, body, run, home, any_server="consistency" in request)
                 except Failed as failed:
                     await self._follow(failed, run)
         finally:
@@ -248,7 +257,9 @@ class Core:
                     except Failed as failed:
                         if failed.next is Next.NEW_SESSION:
                             sessions.forget(session)
-                        if await self._follow(failed, run) is Next.NEW_SESSION:
+                        following = await self._follow(failed, run)
+                        # With its old sequence, a held write would stop the later writes of the session.
+                        if following is Next.NEW_SESSION or (failed.was_held and not run.maybe_applied):
                             break
             finally:
                 session.end(sequence)
@@ -291,8 +302,7 @@ class Core:
             now = self._io.uptime()
         server = self._cluster.pick(now, any_server=call.any_server)
         if call.home and not call.home.continues_in(server.home):
-            reason = "the cluster was replaced by a new or restored one meanwhile"
-            raise Failed("", reason, maybe_applied=False, next=Next.END)
+            raise Failed("", _REPLACED, maybe_applied=False, next=Next.END)
         if self._map and call.method not in calls.OF_CLUSTER:
             request = extended(request, self._map)
         extra = 0.0 if wait else self._extra_time(run)
@@ -311,18 +321,28 @@ class Core:
         self._turns.responded()
         return result
 
-    async def _attempt_scan(self, request: bytes, run: Run, ahead_bytes: float, *, any_server: bool) -> Pages:
+    async def _attempt_stream(
+        self,
+        attempt: Callable[[bytes, Server, Run, float], Awaitable[T]],
+        request: bytes,
+        run: Run,
+        home: Home | None,
+        *,
+        any_server: bool,
+    ) -> T:
         if self._cluster.takes_refresh(self._io.uptime()):
             await self._refresh(run)
-        server, extra = self._cluster.pick(self._io.uptime(), any_server=any_server), self._extra_time(run)
+        server = self._cluster.pick(self._io.uptime(), any_server=any_server)
+        if home and not home.continues_in(server.home):
+            raise Failed("", _REPLACED, maybe_applied=False, next=Next.END)
         try:
-            pages = await Pages.open(self._network, server, request, run.deadline, ahead_bytes, extra=extra)
+            result = await attempt(request, server, run, self._extra_time(run))
         except Failed as failed:
             failed.next = NEXT_IN_SCAN.get(failed.code, failed.next)
             self._blame(server, failed, run)
             raise
         self._turns.responded()
-        return pages
+        return result
 
     async def _refresh(self, run: Run) -> None:
         """Asks a server for the members and the leader; first all of them, if the cluster may have been replaced."""
@@ -358,7 +378,8 @@ class Core:
         if following is Next.END:
             raise run.error() from None
         pause = run.pause(failed, random.random())
-        if self._io.now() + pause >= run.deadline:
+        margin = min(HELD_MARGIN, run.timeout / 4) if failed.was_held and run.is_write else 0.0
+        if self._io.now() + pause + margin >= run.deadline:
             raise run.error(gave_up_after=run.timeout) from None
         await self._io.sleep(pause)
         return following

@@ -31,6 +31,8 @@ class Exchange:
     error: BaseException | None = None
     #: Whether the server says that it did nothing with the request.
     is_rejected = False
+    #: Whether more of the request can follow.
+    stays_open = False
     #: How much was read of it since the server was told so.
     credit = 0
     #: Set if the caller may read the socket itself.

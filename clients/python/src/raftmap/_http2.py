@@ -89,6 +89,7 @@ class Http2:
         #: What the server has room for: in all, in a new stream, and in each stream that has more to send.
         self._room = self._room_at_first = _DEFAULT_WINDOW
         self._rooms: dict[int, int] = {}
+        self._open: set[int] = set()
         self._frame_max = _DEFAULT_FRAME_MAX
         self._unacknowledged = 0
         self._has_settings = False
@@ -106,12 +107,17 @@ class Http2:
         self._frame(_SETTINGS, 0, 0, b"".join(_SETTING.pack(*setting) for setting in settings.items()))
         self.grant(0, CONNECTION_WINDOW)
 
-    def request(self, headers: bytes, body: bytes) -> tuple[int, memoryview]:
-        """Sends a request. Returns its stream, and the part of its body that the server has no room for."""
+    def request(self, headers: bytes, body: bytes, stays_open: bool = False) -> tuple[int, memoryview]:
+        """Sends a request. Returns its stream, and the part of its body that the server has no room for.
+
+        If it `stays_open`, `send` adds to its body, and only `reset` ends it.
+        """
         stream, size = self._next_stream, len(body)
         self._next_stream = stream + 2
         self.is_exhausted = stream + 2 > _NUMBER_MAX
-        if len(headers) + size <= self._frame_max and 0 < size <= self._room and size <= self._room_at_first:
+        if stays_open:
+            self._open.add(stream)
+        elif len(headers) + size <= self._frame_max and 0 < size <= self._room and size <= self._room_at_first:
             # Most requests fit into two frames.
             self._room -= size
             first = _HEAD.pack(len(headers) << 8 | _HEADERS, _END_HEADERS, stream)
@@ -129,12 +135,11 @@ class Http2:
         room = self._rooms.pop(stream, self._room_at_first)
         while (size := min(len(body), room, self._room, self._frame_max)) > 0:
             part, body = body[:size], body[size:]
-            self._frame(_DATA, 0 if body else _END_STREAM, stream, part)
+            self._frame(_DATA, 0 if body or stream in self._open else _END_STREAM, stream, part)
             room -= size
             self._room -= size
-            if not body:
-                return body
-        self._rooms[stream] = room
+        if body or stream in self._open:
+            self._rooms[stream] = room
         return body
 
     def grant(self, stream: int, size: int) -> None:
@@ -142,8 +147,12 @@ class Http2:
         self._frame(_WINDOW_UPDATE, 0, stream, size.to_bytes(4, "big"))
 
     def reset(self, stream: int) -> None:
-        self._rooms.pop(stream, None)
+        self._forget(stream)
         self._frame(_RST_STREAM, 0, stream, _CANCEL.to_bytes(4, "big"))
+
+    def _forget(self, stream: int) -> None:
+        self._rooms.pop(stream, None)
+        self._open.discard(stream)
 
     def ping(self) -> None:
         self._frame(_PING, 0, 0, bytes(8))
@@ -219,7 +228,7 @@ class Http2:
             if self._rooms:
                 listener.on_room()
         elif kind == _RST_STREAM:
-            self._rooms.pop(stream, None)
+            self._forget(stream)
             listener.on_reset(stream, number == _REFUSED_STREAM)
         elif kind == _GOAWAY:
             # A truncated one must not make a request look rejected.

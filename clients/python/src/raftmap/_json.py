@@ -4,48 +4,29 @@ from __future__ import annotations
 
 import dataclasses
 import json
-import math
-from collections.abc import Callable
+from contextlib import suppress
+from decimal import Decimal
+from enum import Enum
 from functools import lru_cache
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin, get_type_hints
+from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
 
-Convert = Callable[[Any], Any]
+from . import _pydantic, _scalars
+from ._forms import Convert, Form, Mismatch, expected, union, unsupported
+from ._scalars import PLAIN, ExactFloat, finite
 
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circular=False)
-_DECODER = json.JSONDecoder()
+_DECODER, _EXACT_DECODER = json.JSONDecoder(), json.JSONDecoder(parse_float=ExactFloat)
 #: Wrappers of a field's type in a `TypedDict`. By name, because Python 3.10 has them only in `typing_extensions`.
 _QUALIFIERS = ("Required", "NotRequired", "ReadOnly")
-
-
-class Form(NamedTuple):
-    """How the values of one type become what `json` writes, and come back. Both functions raise `Mismatch`."""
-
-    write: Convert
-    read: Convert
-    #: The types that `json` returns for it.
-    kinds: tuple[type, ...]
-
-
-class Mismatch(Exception):
-    """A part of a value does not have its type, or JSON would change it."""
-
-    def __init__(self, reason: str, error: type[Exception] = TypeError) -> None:
-        super().__init__(reason)
-        self.reason, self.error, self.path = reason, error, ""
-
-    def within(self, place: int | str) -> Mismatch:
-        self.path = f"[{place!r}]{self.path}"
-        return self
-
-    def explained(self) -> Exception:
-        return self.error(f"value{self.path} {self.reason}")
 
 
 class Json:
     def __init__(self, value_type: object) -> None:
         """Raises `TypeError` if JSON cannot hold values of this type."""
-        self._write, self._read, _ = _Forms().of(value_type)
+        forms = _Forms()
+        self._write, self._read, *_ = forms.of(value_type)
+        self._decoder = _EXACT_DECODER if forms.has_decimals else _DECODER
 
     def encode(self, value: Any) -> bytes:
         try:
@@ -57,22 +38,22 @@ class Json:
 
     def decode(self, data: bytes) -> Any:
         try:
-            return self._read(_parse(data.decode()))
+            return self._read(_parse(self._decoder, data.decode()))
         except Mismatch as mismatch:
             raise mismatch.explained() from None
         except json.JSONDecodeError as error:
             raise ValueError(f"the value is not JSON: {error}") from None
 
 
-def _parse(text: str) -> Any:
+def _parse(decoder: json.JSONDecoder, text: str) -> Any:
     """`json.loads` takes three times as long for a small value, because it looks for spaces around it."""
     try:
-        value, end = _DECODER.raw_decode(text)
+        value, end = decoder.raw_decode(text)
         if end == len(text):
             return value
     except json.JSONDecodeError:
         pass
-    return json.loads(text)
+    return decoder.decode(text)
 
 
 class _Forms:
@@ -80,36 +61,65 @@ class _Forms:
 
     def __init__(self) -> None:
         self._classes: dict[type, Form] = {}
+        self.has_decimals = False
 
     def of(self, kind: Any) -> Form:
         origin, arguments = get_origin(kind) or kind, get_args(kind)
         if kind is Any:
             return _ANY
         if kind is None or kind in (NoneType, bool, int, float, str):
-            return _SCALARS[kind or NoneType]
+            return PLAIN[kind or NoneType]
         if origin is Annotated or getattr(origin, "_name", None) in _QUALIFIERS:
             return self.of(arguments[0])
         if hasattr(kind, "__supertype__"):
             return self.of(kind.__supertype__)
         if origin is Literal and all(type(choice) in (NoneType, bool, int, str) for choice in arguments):
-            return _literal(arguments)
+            return _scalars.literal(arguments)
+        if origin is Literal and all(
+            isinstance(choice, Enum) and type(choice) is type(arguments[0]) for choice in arguments
+        ):
+            return _scalars.enum(type(arguments[0]), arguments)
         if origin in (Union, UnionType):
-            return _union(kind, [self.of(member) for member in arguments])
-        if origin is list:
-            item = self.of(arguments[0]) if arguments else _ANY
-            return Form(_list(item.write), _list(item.read), (list,))
-        if origin is dict and (not arguments or (len(arguments) == 2 and arguments[0] is str)):
-            item = self.of(arguments[1]) if arguments else _ANY
-            return Form(_dict(item.write), _dict(item.read), (dict,))
-        if isinstance(kind, type) and kind is origin and (dataclasses.is_dataclass(kind) or _is_typed_dict(kind)):
-            return self._classes.get(kind) or self._of_class(kind)
-        raise _unsupported(kind, "JSON cannot hold it")
+            members = [self.of(member) for member in arguments]
+            return _ANY if _ANY in members else union(kind, members)
+        if origin in (list, set, frozenset) or (origin is tuple and (kind is tuple or ... in arguments)):
+            return _collection(origin, self.of(arguments[0]) if arguments else _ANY)
+        if origin is tuple:
+            # Python 3.10 gives `tuple[()]` this argument.
+            return _tuple(tuple, [self.of(each) for each in arguments if each != ()])
+        if origin is dict and len(arguments) in (0, 2):
+            return self._of_dict(kind, *(arguments or (str, Any)))
+        if isinstance(kind, type) and kind is origin:
+            self.has_decimals |= kind is Decimal
+            if _pydantic.is_model(kind):
+                return _pydantic.form(kind)
+            if form := _scalars.of_class(kind):
+                return form
+            if dataclasses.is_dataclass(kind) or _is_typed_dict(kind) or _is_named_tuple(kind):
+                return self._classes.get(kind) or self._of_class(kind)
+        raise unsupported(kind, "JSON cannot hold it")
+
+    def _of_dict(self, kind: Any, keys: Any, values: Any) -> Form:
+        key, item = self.of(keys), self.of(values)
+        write, read = _dict(item.write), _dict(item.read)
+        if key is PLAIN[str]:
+            return Form(write, read, (dict,))
+        if key.kinds not in ((str,), (int,)):
+            raise unsupported(kind, "keys in JSON are text, which can also hold an integer")
+        write_keys = _keys(lambda name: str(int(key.write(name))) if key.kinds == (int,) else key.write(name))
+        read_keys = _keys(lambda name: key.read(_integer(name) if key.kinds == (int,) else name))
+        return Form(lambda value: write(write_keys(value)), lambda value: read_keys(read(value)), (dict,))
 
     def _of_class(self, kind: Any) -> Form:
         try:
             hints = _hints(kind)
         except (NameError, TypeError) as error:
-            raise _unsupported(kind, f"the types of its fields are unknown ({error})") from None
+            raise unsupported(kind, f"the types of its fields are unknown ({error})") from None
+        if _is_named_tuple(kind):
+            items: list[Form] = []
+            self._classes[kind] = _tuple(kind, items)
+            items += (self.of(hints.get(name, Any)) for name in kind._fields)
+            return self._classes[kind]
         writers: dict[str, Convert] = {}
         readers: dict[str, Convert] = {}
         if _is_typed_dict(kind):
@@ -118,12 +128,12 @@ class _Forms:
             form = Form(_fields(writers, required, _any), _fields(readers, required, _any), (dict,))
         else:
             if any(isinstance(hint, dataclasses.InitVar) for hint in hints.values()):
-                raise _unsupported(kind, "an InitVar cannot be read from an instance")
+                raise unsupported(kind, "an InitVar cannot be read from an instance")
             hints = {field.name: hints[field.name] for field in dataclasses.fields(kind)}
             form = _dataclass(kind, writers, readers)
         self._classes[kind] = form
         for name, hint in hints.items():
-            writers[name], readers[name], _ = self.of(hint)
+            writers[name], readers[name], *_ = self.of(hint)
         return form
 
 
@@ -141,6 +151,10 @@ def _is_typed_dict(kind: type) -> bool:
     return issubclass(kind, dict) and hasattr(kind, "__required_keys__")
 
 
+def _is_named_tuple(kind: type) -> bool:
+    return issubclass(kind, tuple) and hasattr(kind, "_fields")
+
+
 def _is_required(kind: Any, name: str, hint: Any) -> bool:
     """`__required_keys__` misses qualifiers under `from __future__ import annotations`."""
     while (origin := get_origin(hint)) is Annotated or getattr(origin, "_name", None) in _QUALIFIERS:
@@ -150,75 +164,6 @@ def _is_required(kind: Any, name: str, hint: Any) -> bool:
     return name in kind.__required_keys__
 
 
-def _unsupported(kind: object, reason: str) -> TypeError:
-    name = kind.__name__ if type(kind) is type else repr(kind)
-    return TypeError(
-        f"{name} is not a supported value type: {reason}. "
-        "Pass a codec instead of the type: an object with the methods encode(value) and decode(data)"
-    )
-
-
-def _expected(what: str, value: object) -> Mismatch:
-    return Mismatch(f"must be {what}, not {'None' if value is None else type(value).__name__}")
-
-
-def _scalar(kind: type, name: str) -> Form:
-    def check(value: Any) -> Any:
-        if type(value) is kind or (isinstance(value, kind) and not isinstance(value, bool)):
-            return value
-        raise _expected(name, value)
-
-    return Form(check, check, (kind,))
-
-
-def _float(value: Any) -> float:
-    """JavaScript writes 1.0 as 1, and type checkers accept an int for a float."""
-    if isinstance(value, float):
-        if not math.isfinite(value):
-            raise Mismatch(f"must be finite, not {value}", ValueError)
-        return value
-    if isinstance(value, bool) or not isinstance(value, int):
-        raise _expected("float", value)
-    if value.bit_length() > 1023 or float(value) != value:
-        raise Mismatch("is an int that a float cannot hold exactly", ValueError)
-    return float(value)
-
-
-def _literal(choices: tuple[Any, ...]) -> Form:
-    def check(value: Any) -> Any:
-        if any(type(value) is type(choice) and value == choice for choice in choices):
-            return value
-        raise Mismatch(f"must be one of {', '.join(map(repr, choices))}")
-
-    return Form(check, check, tuple({type(choice) for choice in choices}))
-
-
-def _union(kind: object, members: list[Form]) -> Form:
-    if _ANY in members:
-        return _ANY
-    containers = [each for member in members for each in member.kinds if each in (list, dict)]
-    if len(set(containers)) < len(containers):
-        raise _unsupported(kind, "its members look alike in JSON")
-    # In `float | int`, an int stays one.
-    members.sort(key=lambda member: member is _SCALARS[float])
-
-    def first_match(converters: list[Convert]) -> Convert:
-        def convert(value: Any) -> Any:
-            closest = _expected(str(kind), value)
-            for converter in converters:
-                try:
-                    return converter(value)
-                except Mismatch as mismatch:
-                    if mismatch.path or mismatch.error is not TypeError:
-                        closest = mismatch
-            raise closest
-
-        return convert
-
-    writers, readers, kinds = zip(*members, strict=True)
-    return Form(first_match(list(writers)), first_match(list(readers)), sum(kinds, ()))
-
-
 def _at(place: int | str, convert: Convert, value: Any) -> Any:
     try:
         return convert(value)
@@ -226,10 +171,68 @@ def _at(place: int | str, convert: Convert, value: Any) -> Any:
         raise mismatch.within(place) from None
 
 
-def _list(item: Convert) -> Convert:
+def _collection(kind: type, item: Form) -> Form:
+    write, read = _list(item.write, kind), _list(item.read)
+    if kind is list:
+        return Form(write, read, (list,))
+
+    def build(value: Any) -> Any:
+        items = read(value)
+        try:
+            return kind(items)
+        except TypeError as error:
+            raise Mismatch(f"cannot be a {kind.__name__}: {error}") from None
+
+    return Form(write if kind is tuple else lambda value: _sorted(write(value)), build, (list,))
+
+
+def _sorted(items: list[Any]) -> list[Any]:
+    """The same set has the same bytes in every process."""
+    with suppress(TypeError):
+        return sorted(items)
+    return sorted(items, key=_ENCODER.encode)
+
+
+def _tuple(kind: Any, items: list[Form]) -> Form:
+    def convert(value: Any, accepted: type, converters: list[Convert]) -> list[Any]:
+        if not isinstance(value, accepted):
+            raise expected(accepted.__name__, value)
+        given: Any = value
+        if len(given) != len(converters):
+            raise Mismatch(f"must have {len(converters)} items, not {len(given)}", ValueError)
+        return [_at(place, converter, given[place]) for place, converter in enumerate(converters)]
+
+    build = getattr(kind, "_make", tuple)
+    return Form(
+        lambda value: convert(value, kind, [item.write for item in items]),
+        lambda value: build(convert(value, list, [item.read for item in items])),
+        (list,),
+    )
+
+
+def _keys(key: Convert) -> Convert:
+    def convert(value: Any) -> dict[Any, Any]:
+        if not isinstance(value, dict):
+            raise expected("dict", value)
+        try:
+            return {key(name): each for name, each in value.items()}
+        except Mismatch as mismatch:
+            raise Mismatch(f"has a key that {mismatch.reason}", mismatch.error) from None
+
+    return convert
+
+
+def _integer(name: str) -> int:
+    with suppress(ValueError):
+        if str(number := int(name)) == name:
+            return number
+    raise Mismatch(f"is not an integer: {name!r}", ValueError)
+
+
+def _list(item: Convert, kind: Any = list) -> Convert:
     def convert(value: Any) -> list[Any]:
-        if not isinstance(value, list):
-            raise _expected("list", value)
+        if not isinstance(value, kind):
+            raise expected(kind.__name__, value)
         converted: list[Any] = []
         try:
             for each in value:
@@ -245,16 +248,19 @@ def _dict(item: Convert) -> Convert:
     return _fields({}, set(), item)
 
 
-def _fields(known: dict[str, Convert], required: set[str], other: Convert) -> Convert:
+def _fields(known: dict[str, Convert], required: set[str], other: Convert | None) -> Convert:
+    """Without `other`, unknown fields are skipped."""
+
     def convert(value: Any) -> dict[str, Any]:
         if not isinstance(value, dict):
-            raise _expected("dict", value)
+            raise expected("dict", value)
         converted = {}
         for name, each in value.items():
             if not isinstance(name, str):
                 raise Mismatch(f"has the key {name!r}, but keys in JSON are str", ValueError)
             try:
-                converted[name] = known.get(name, other)(each)
+                if field := known.get(name, other):
+                    converted[name] = field(each)
             except Mismatch as mismatch:
                 raise mismatch.within(name) from None
         if not converted.keys() >= required:
@@ -269,16 +275,12 @@ def _dataclass(kind: Any, writers: dict[str, Convert], readers: dict[str, Conver
     required = {each.name for each in fields if each.init and each.default is each.default_factory is missing}
     set_later = [each.name for each in fields if not each.init]
 
-    def unknown(_: Any) -> Any:
-        # The next update would drop it.
-        raise Mismatch(f"is not a field of {kind.__name__}")
-
-    read_fields = _fields(readers, required, unknown)
+    read_fields = _fields(readers, required, None)
 
     def write(value: Any) -> dict[str, Any]:
         # A subclass would come back without its class and its own fields.
         if type(value) is not kind:
-            raise _expected(kind.__name__, value)
+            raise expected(kind.__name__, value)
         return {name: _at(name, writer, getattr(value, name)) for name, writer in writers.items()}
 
     def read(value: Any) -> Any:
@@ -298,20 +300,13 @@ def _any(value: Any) -> Any:
     if value is None or isinstance(value, (str, int)):
         return value
     if isinstance(value, float):
-        return _float(value)
+        return finite(value)
     if isinstance(value, list):
         return _any_list(value)
     if isinstance(value, dict):
         return _any_dict(value)
-    raise _expected("None, bool, int, float, str, list or dict", value)
+    raise expected("None, bool, int, float, str, list or dict", value)
 
 
 _any_list, _any_dict = _list(_any), _dict(_any)
 _ANY = Form(_any, _any, (NoneType, bool, int, float, str, list, dict))
-_SCALARS: dict[type, Form] = {
-    NoneType: _scalar(NoneType, "None"),
-    bool: _scalar(bool, "bool"),
-    int: _scalar(int, "int"),
-    float: Form(_float, _float, (int, float)),
-    str: _scalar(str, "str"),
-}

@@ -2,22 +2,25 @@
 
 from __future__ import annotations
 
+import math
 import threading
 from collections import OrderedDict
 from collections.abc import Iterable
+from typing import TYPE_CHECKING
 
 from ._errors import NotApplied, RaftmapError
 from ._io import Flag, Io
+from ._transaction_calls import Place
 
-#: The name of a map, and a key in it.
-Place = tuple[str, bytes]
+if TYPE_CHECKING:
+    from ._shared_updates import Batch
 
 
 class Turn:
     """The claim of one call on its keys."""
 
     def __init__(self) -> None:
-        self.places: list[Place] = []
+        self.places: dict[Place, None] = {}
         self.flag: Flag | None = None
         #: Since when the caller's function runs, if it does.
         self.running_since: float | None = None
@@ -27,51 +30,64 @@ class KeyTurns:
     """Threads can share it."""
 
     def __init__(self, io: Io) -> None:
-        self._io = io
+        self._io, self.now = io, io.now
         #: Reentrant: a task of a closed loop ends its turn when it is destroyed.
-        self._lock = threading.RLock()
+        self.lock = threading.RLock()
         #: The first in a queue has the turn. No queue is empty.
         self._queues: dict[Place, OrderedDict[Turn, None]] = {}
+        #: The batches of updates that still take callers.
+        self.open_batches: dict[Place, Batch] = {}
         #: Since when requests time out, and the last error.
         self._outage: tuple[float, RaftmapError] | None = None
 
-    async def take(self, turn: Turn, places: Iterable[Place], timeout: float) -> float:
-        """Waits for all places, and returns the timeout of the call's first request. Call `end` in any case."""
-        came = self._io.now()
+    async def take(self, turn: Turn, places: Iterable[Place], timeout: float, until: float = math.inf) -> bool:
+        """Waits for all places, and returns whether it got them by `until`. Call `end` in any case."""
         for place in sorted(places):
-            await self._take_one(turn, place, timeout)
+            if not await self._take_one(turn, place, timeout, until):
+                return False
+        return True
+
+    def has_queue(self, places: Iterable[Place]) -> bool:
+        return any(place in self._queues for place in places)
+
+    def time_left(self, came: float, timeout: float) -> float:
+        """The timeout of the first request of a call that has queued since `came`."""
         if not (outage := self._outage):
             return timeout
         # The calls ahead have found the cluster down, so the time in the queue counts.
-        since, error = outage
-        left = round(max(came, since) + timeout - self._io.now(), 3)
+        left = round(max(came, outage[0]) + timeout - self._io.now(), 3)
         if left <= 0:
-            reason = f"waited for {timeout:g} s behind other updates of its keys, which failed: {error.reason}"
-            raise NotApplied(reason, code=error.code, server=error.server)
+            raise self.timeout_error("its keys", timeout)
         return left
 
-    async def _take_one(self, turn: Turn, place: Place, timeout: float) -> None:
-        with self._lock:
-            queue = self._queues.setdefault(place, OrderedDict())
-            turn.places.append(place)
-            queue[turn] = None
-            if len(queue) == 1:
-                return
-            flag = turn.flag = self._io.flag()
+    def timeout_error(self, keys: str, timeout: float) -> NotApplied:
+        reason = f"waited for {timeout:g} s behind other updates of {keys}"
+        if not (outage := self._outage):
+            return NotApplied(reason)
+        error = outage[1]
+        return NotApplied(f"{reason}, which failed: {error.reason}", code=error.code, server=error.server)
+
+    async def _take_one(self, turn: Turn, place: Place, timeout: float, until: float) -> bool:
         while True:
-            # The lower limit keeps a timeout of 0 from spinning.
-            await flag.wait(max(timeout, 0.01))
-            with self._lock:
-                first = next(iter(queue))
+            with self.lock:
+                queue = self._queues.setdefault(place, OrderedDict())
+                turn.places[place] = queue[turn] = None
+                first, now = next(iter(queue)), self._io.now()
                 if first is turn:
-                    return
-                since = first.running_since
-                if since is not None and self._io.now() >= since + timeout:
+                    return True
+                hangs_at = (now if first.running_since is None else first.running_since) + timeout
+                if first.running_since is not None and now >= hangs_at:
                     # A function that hangs loses its turn. Its conditions still protect the key.
                     self._leave(first, place)
+                    continue
+                if now >= until:
+                    return False
+                flag = turn.flag = self._io.flag()
+            # The lower limit keeps a timeout of 0 from spinning.
+            await flag.wait(max(min(hangs_at, until) - now, 0.01))
 
     def end(self, turn: Turn) -> None:
-        with self._lock:
+        with self.lock:
             for place in turn.places:
                 self._leave(turn, place)
 

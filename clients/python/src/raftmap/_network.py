@@ -57,6 +57,7 @@ class Network:
         #: The latest one for each server.
         self._batches: dict[Server, Batch] = {}
         self.is_closed = False
+        self.ping_interval = settings.attempt_timeout / 2
 
     def close(self) -> None:
         """Closes the connections once their requests have ended."""
@@ -97,7 +98,7 @@ class Network:
             await self._take_members(server, exchange, deadline, extra)
         else:
             # A new connection begins with that request.
-            connection = await self._connect(server, deadline, extra)
+            connection = await self.connect(server, deadline, extra)
             if self.is_closed:
                 connection.retire()
 
@@ -141,7 +142,7 @@ class Network:
             except Alone:
                 pass
         while not (exchange := self._send(server, method, _messages.UNARY, body, deadline, wait, extra, is_brief)):
-            await self._connect(server, deadline, extra)
+            await self.connect(server, deadline, extra)
         return await self._response(server, exchange, len(body), deadline, extra, poll)
 
     async def _response(
@@ -162,7 +163,7 @@ class Network:
         """The same, in one message with the other requests of this turn of the event loop."""
         batch = self._batches.get(server)
         if not (batch and batch.has_room):
-            connection = await self._connect(server, deadline, extra)
+            connection = await self.connect(server, deadline, extra)
             batch = self._batches.get(server)
             if not (batch and batch.has_room):
                 batch = self._batches[server] = Batch(self._io, server.name, connection)
@@ -209,7 +210,7 @@ class Network:
         return self._head_with_pings(exchange, size) if extra else exchange.head(exchange.until)
 
     async def _head_with_pings(self, exchange: Exchange | Part, size: int) -> int:
-        connection, until, interval = exchange.connection, exchange.until, self._settings.attempt_timeout / 2
+        connection, until, interval = exchange.connection, exchange.until, self.ping_interval
         # A ping would have to wait behind a large request.
         check_at, pinged_at = self._io.now() + interval + size * SECONDS_PER_BYTE, -math.inf
         while True:
@@ -226,11 +227,11 @@ class Network:
             connection.ping()
 
     async def post(
-        self, server: Server, method: str, content: str, body: bytes, deadline: float, *, extra: float
+        self, server: Server, method: str, content: str, body: bytes, deadline: float, extra: float, stays_open: bool
     ) -> Exchange:
         """Sends a request whose response is a stream."""
-        while not (exchange := self._send(server, method, content, body, deadline, 0.0, extra, is_brief=False)):
-            await self._connect(server, deadline, extra)
+        while not (exchange := self._send(server, method, content, body, deadline, 0.0, extra, False, stays_open)):
+            await self.connect(server, deadline, extra)
         return exchange
 
     def _send(
@@ -243,11 +244,12 @@ class Network:
         wait: float,
         extra: float,
         is_brief: bool,
+        stays_open: bool = False,
     ) -> Exchange | None:
         """Sends a request, if a connection has room for it."""
         until = self.until(deadline, len(body), wait + extra)
         for connection in self._connections.get(server, ()):
-            if exchange := connection.request(method, content, body, until, wait, is_brief):
+            if exchange := connection.request(method, content, body, until, wait, is_brief, stays_open):
                 if self.is_closed:
                     # A call that was there before ends as it can.
                     connection.retire()
@@ -261,7 +263,7 @@ class Network:
             parts.append(part)
         return b"".join(parts)
 
-    async def _connect(self, server: Server, deadline: float, extra: float) -> Connection:
+    async def connect(self, server: Server, deadline: float, extra: float) -> Connection:
         """A connection with room for a request: one that is there, or a new one."""
         while True:
             with self._lock:

@@ -1,101 +1,93 @@
-"""A scan that runs: a stream of messages from one server."""
+"""A scan that runs at one server."""
 
 from __future__ import annotations
 
 from collections import deque
 
 from . import _messages
-from ._cluster import Server
-from ._exchange import Exchange
-from ._messages import Envelopes
-from ._network import Network
-from ._retry import Failed, History
+from ._home import Home
+from ._retry import Failed
+from ._stream import Stream
 from ._types import Entry
+
+#: The first page costs what a get does. Each further one is so many times larger, up to the maximum.
+PAGE_BYTES_FIRST, PAGE_GROWTH, PAGE_BYTES_MAX = 4 << 10, 8, 1 << 20
 
 
 class Pages:
-    """The pages of a scan, all at one revision."""
+    """The pages of `Map/Scan`, all at one revision. The server sends them as fast as it can."""
 
-    def __init__(self, network: Network, server: Server, exchange: Exchange) -> None:
-        self._network, self._server = network, server
-        self._exchange: Exchange | None = exchange
-        self._envelopes = Envelopes()
+    def __init__(self, stream: Stream) -> None:
+        self._stream = stream
         self._pages: deque[list[Entry]] = deque()
+        self._is_done = False
         self.revision = 0
         #: After the last page: whether entries remain beyond the limit.
         self.more = False
 
-    @classmethod
-    async def open(
-        cls,
-        network: Network,
-        server: Server,
-        request: bytes,
-        deadline: float,
-        ahead_bytes: float,
-        *,
-        extra: float,
-    ) -> Pages:
-        """Starts a scan, and reads so much of it. The server gets `extra` seconds more than usual to begin."""
-        body = Envelopes.wrap(request)
-        exchange = await network.post(server, "Map/Scan", _messages.STREAM, body, deadline, extra=extra)
-        pages = cls(network, server, exchange)
-        try:
-            status = await network.head(exchange, len(body), extra)
-            if status != 200:
-                response = await network.read_all(exchange, deadline)
-                raise _messages.refused(server.name, response, status)
-            size = 0
-            while pages._exchange and size < ahead_bytes:
-                size += await pages._read_page(deadline)
-        except BaseException as error:
-            pages._exchange = None
-            raise network.lost(server, exchange, error) from None
-        return pages
+    @property
+    def home(self) -> Home:
+        return self._stream.server.home
 
-    async def next(self) -> list[Entry] | None:
-        """The next page; `None` after the last one."""
-        if not self._pages and (exchange := self._exchange):
-            try:
-                await self._read_page(float("inf"))
-            except BaseException as error:
-                self._exchange = None
-                failed = self._network.lost(self._server, exchange, error)
-                if not isinstance(failed, Failed):
-                    raise
-                failed.reason = f"the scan was interrupted: {failed.reason}; start a new one after the last key"
-                failed.code = failed.code or "SCAN_LOST"
-                history = History(is_write=False)
-                history.record(failed)
-                interrupted = history.error()
-                interrupted.is_final = False
-                raise interrupted from None
+    async def load(self, ahead_bytes: float, deadline: float) -> None:
+        """Reads the first page, and then until there are so many bytes."""
+        await self._read(deadline)
+        while not self._is_done and self._stream.received < ahead_bytes:
+            await self._read(deadline)
+
+    async def next(self, deadline: float) -> list[Entry] | None:
+        """The next page, which can be empty; `None` after the last one. Raises `Failed`."""
+        if not (self._pages or self._is_done):
+            await self._read(deadline)
         return self._pages.popleft() if self._pages else None
 
-    def close(self) -> None:
-        if self._exchange:
-            self._exchange.connection.end(self._exchange)
-            self._exchange = None
+    def report_progress(self) -> None:
+        """Tells the server that the reader is still at work."""
 
-    async def _read_page(self, deadline: float) -> int:
-        """Reads one more page. Returns about how many bytes it has."""
-        exchange = self._exchange
-        assert exchange is not None
-        size = 0
-        while (envelope := self._envelopes.take()) is None:
-            part = await exchange.read(self._network.until(deadline))
-            if not part:
-                raise ConnectionResetError("the response ended early")
-            self._envelopes.feed(part)
-            size += len(part)
-        flags, message = envelope
-        if flags & Envelopes.END:
-            raise _messages.refused(self._server.name, message.get("error", {}))
-        self.revision = int(message.get("revision", 0))
-        self._pages.append([entry for part in message.get("entries", []) if (entry := _messages.entry(part))])
+    def close(self) -> None:
+        self._stream.close()
+
+    async def _read(self, deadline: float) -> None:
+        message = await self._stream.next(deadline)
+        try:
+            self.revision = int(message.get("revision", self.revision))
+            self._pages.append([entry for part in message.get("entries", []) if (entry := _messages.entry(part))])
+        except (AttributeError, LookupError, TypeError, ValueError):
+            self.close()
+            raise Failed.mismatch(self._stream.server.name) from None
         if message.get("done"):
-            self.more = message.get("more", False)
-            # What follows has no more content.
-            await self._network.read_all(exchange, deadline)
-            self._exchange = None
-        return size
+            self._is_done, self.more = True, message.get("more", False)
+            await self._stream.finish()
+
+
+class PacedPages(Pages):
+    """The pages of `Ranges/Read`. The server sends one response for each request."""
+
+    def __init__(self, stream: Stream) -> None:
+        super().__init__(stream)
+        self._page_bytes = PAGE_BYTES_FIRST
+        #: For each request without a response: whether it asks for a page.
+        self._asked = deque([True])
+
+    @staticmethod
+    def first_request(scan: bytes) -> bytes:
+        return b'{"scan":%s,"pageBytes":%d}' % (scan, PAGE_BYTES_FIRST)
+
+    def report_progress(self) -> None:
+        if not self._is_done:
+            self._asked.append(False)
+            self._stream.send(b"{}")
+
+    async def _read(self, deadline: float) -> None:
+        if not any(self._asked):
+            self._ask()
+        await super()._read(deadline)
+        was_page = self._asked.popleft()
+        # A reader that wants a second page probably wants all, so the next one arrives while it works.
+        if was_page and self._page_bytes > PAGE_BYTES_FIRST and not self._is_done:
+            self._ask()
+
+    def _ask(self) -> None:
+        self._page_bytes = min(PAGE_GROWTH * self._page_bytes, PAGE_BYTES_MAX)
+        self._asked.append(True)
+        self._stream.send(b'{"pageBytes":%d}' % self._page_bytes)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Collection, Mapping
 from enum import Enum
 from types import MappingProxyType
@@ -71,6 +72,16 @@ class Failed(Exception):
         #: Whether this server will fail in the same way until a setting changes, although another one may not.
         self.is_refusal = is_refusal
 
+    @property
+    def was_held(self) -> bool:
+        """Whether it has waited for another call's turn until its time was over."""
+        return self.code == "OVERLOADED" and self.field == "turn"
+
+    @property
+    def is_unknown_call(self) -> bool:
+        """Whether the server is too old for the call, or a proxy refuses it."""
+        return self.code == "UNSUPPORTED" or (self.is_refusal and self.is_connected and not self.code)
+
     @staticmethod
     def mismatch(server: str) -> Failed:
         return Failed(server, "the response does not match the request", maybe_applied=True, next=Next.END)
@@ -91,14 +102,14 @@ class History:
     _refusing: frozenset[str] = frozenset()
 
     def __init__(self, is_write: bool) -> None:
-        self._is_write = is_write
+        self.is_write = is_write
 
     def record(self, failed: Failed, servers: Collection[str] = ()) -> Next:
         """Takes in a failed attempt. `servers` are all that could be asked."""
         self._attempts += 1
         if failed.code == "DEADLINE":
             self.time_factor = min(2 * self.time_factor, TIME_FACTOR_MAX)
-        self.maybe_applied |= failed.maybe_applied and self._is_write
+        self.maybe_applied |= failed.maybe_applied and self.is_write
         if not failed.code:
             self._silent = {**self._silent, failed.server: failed.reason}
         if failed.is_refusal:
@@ -117,6 +128,9 @@ class History:
     def pause(self, failed: Failed, chance: float) -> float:
         """Seconds before the next attempt. The first failure turns to another server at once. Later pauses grow, and
         are random (`chance`, below 1), so that clients that failed together do not return together."""
+        if failed.was_held:
+            # It has waited at the server, and a pause would let others pass it.
+            return PAUSE_FIRST * chance
         if self._attempts <= 1 and failed.next is not Next.AGAIN:
             return failed.retry_after
         longest = min(PAUSE_FIRST * 2 ** min(self._attempts - 1, 16), PAUSE_MAX)
@@ -140,6 +154,18 @@ class History:
             attempts=self._attempts,
             is_final=gave_up_after is None,
         )
+
+
+class Run(History):
+    """A call that runs."""
+
+    #: Until when its requests may wait at their server.
+    waits_until = -math.inf
+    #: Whether it has read the credentials again.
+    has_reloaded = False
+
+    def __init__(self, timeout: float, since: float, is_write: bool) -> None:
+        self.timeout, self.deadline, self.is_write = timeout, since + timeout, is_write
 
 
 def _weight(failed: Failed) -> int:

@@ -8,20 +8,24 @@ from numbers import Real
 from typing import Any, Generic, TypeVar
 
 from . import _calls as calls
-from ._calls import Call, Message
-from ._coding import Coding, K, V
+from . import _shared_updates, _transaction_calls
+from ._arguments import MISSING
+from ._attempt import explained
+from ._calls import Call
+from ._coding import Coding, K, Original, V
 from ._core import Core
-from ._pages import Pages
-from ._types import absent, extend, get, put
-from ._updates import Update, check_function, check_not_nested, check_result
+from ._errors import NotApplied
+from ._functions import check_function, check_not_nested, check_result
+from ._loops import Loop
+from ._types import absent, extend, get, put, to_ttl_ms
+from ._updates import Update, several
 
 T = TypeVar("T")
 
-#: An argument that was not given.
-MISSING: Any = object()
 #: As keywords of `update(mapping)`, these would be stored as keys.
-_OPTIONS = ("ttl", "timeout", "default")
-ALL_KEYS, ALL_ENTRIES = (calls.scan(b"", b"", b"", None, False, keys_only, False, 0) for keys_only in (True, False))
+_OPTIONS = ("timeout", "default")
+#: No map has the empty key, so a program can look for one, such as a missing cookie, without an error.
+_NO_VALUE: Call[bytes | None] = Call("Map/Get", b"{}", lambda _: None, response={})
 
 
 class TypedCalls(Generic[K, V]):
@@ -31,7 +35,23 @@ class TypedCalls(Generic[K, V]):
 
     def get(self, stored: bytes) -> Coroutine[Any, Any, bytes | None]:
         """The caller decodes the value, which saves the most frequent call a coroutine."""
-        return self._core().call(calls.get_value(stored), None)
+        return self._core().call(calls.get_value(stored) if stored else _NO_VALUE, None)
+
+    async def get_many(self, keys: Iterable[K], default: T) -> list[V | T]:
+        stored = [self._coding.key(key) for key in several(keys)]
+        entries = await self._core().call(calls.get_many({key for key in stored if key}, False, 0), None)
+        found = {entry.key: entry for entry in entries if entry}
+        return [self._coding.read(found[key]) if key in found else default for key in stored]
+
+    async def ttl(self, key: K) -> float | None:
+        place = self._coding.name, self._coding.key(key)
+        try:
+            read = await self._core().call(_transaction_calls.get([place] if place[1] else []), None)
+        except NotApplied as error:
+            raise explained(error, "`ttl` needs") from None
+        if not (entry := read.found.get(place)):
+            raise KeyError(key)
+        return None if entry.expires_at_ms is None else max(0, entry.expires_at_ms - read.time_ms) / 1000
 
     async def contains(self, key: K) -> bool:
         return await self.get(self._coding.key(key)) is not None
@@ -42,11 +62,11 @@ class TypedCalls(Generic[K, V]):
 
     async def delete(self, key: K) -> bool:
         stored = self._coding.key(key)
-        return await self._write([stored], calls.delete(stored))
+        return bool(stored) and await self._write([stored], calls.delete(stored))
 
     async def pop(self, key: K, default: T) -> V | T:
         stored = self._coding.key(key)
-        if entry := await self._write([stored], calls.pop(stored)):
+        if stored and (entry := await self._write([stored], calls.pop(stored))):
             return self._coding.read_value(stored, entry.value, is_removed=True)
         if default is MISSING:
             raise KeyError(key)
@@ -55,19 +75,20 @@ class TypedCalls(Generic[K, V]):
     async def popitem(self) -> tuple[K, V]:
         return await Update(self._core, self._coding).pop_first()
 
-    async def setdefault(self, key: K, default: V) -> V:
-        stored, value = self._coding.key(key), self._coding.value(key, default)
+    async def setdefault(self, key: K, default: V, ttl: float | timedelta | None) -> V:
+        stored = self._coding.key(key)
+        insert = put(stored, self._coding.value(key, default), ttl=_ttl(ttl))
         # A read is cheaper than a transaction, and usually the key exists.
         entry = await self._core().call(calls.get(stored, False, 0), None)
         if not entry:
-            done = await self._write([stored], calls.transact([absent(stored)], [put(stored, value)], [get(stored)]))
+            done = await self._write([stored], calls.transact([absent(stored)], [insert], [get(stored)]))
             entry = None if done.succeeded else done.entries[0]
         return self._coding.read(entry) if entry else default
 
     async def expire(self, key: K, ttl: float | timedelta | None) -> bool:
         stored = self._coding.key(key)
-        done = await self._write([stored], calls.transact([], [extend(stored, ttl=_ttl(ttl))]))
-        return done.results[0].entry is not None
+        call = calls.transact([], [extend(stored, ttl=_ttl(ttl))])
+        return bool(stored) and (await self._write([stored], call)).results[0].entry is not None
 
     async def clear(self) -> None:
         await self._core().call(calls.CLEAR, None)
@@ -76,69 +97,88 @@ class TypedCalls(Generic[K, V]):
         return await self._core().call(calls.FIRST_KEY, None) is None
 
     async def count(self) -> int:
-        pages, count = await self.scan(ALL_KEYS), 0
-        try:
-            while (page := await pages.next()) is not None:
-                count += len(page)
-        finally:
-            pages.close()
-        return count
+        return await self._core().count()
 
-    async def scan(self, request: Message) -> Pages:
-        return await self._core().scan(request, None)
-
-    def range(self, start: K | None, end: K | None, reverse: bool, limit: int | None) -> Message | None:
-        """The request of a scan; `None` if no key can be in the range."""
-        if not isinstance(reverse, bool):
-            raise TypeError(f"`reverse` must be True or False, not {type(reverse).__name__}")
+    def loop(
+        self,
+        start: K | None,
+        end: K | None,
+        prefix: K | None,
+        reverse: bool,
+        limit: int | None,
+        resume: bool,
+        *,
+        keys_only: bool = False,
+    ) -> Loop | None:
+        """`None` if no key can be in the range."""
+        for name, flag in (("reverse", reverse), ("resume", resume)):
+            if not isinstance(flag, bool):
+                raise TypeError(f"`{name}` must be True or False, not {type(flag).__name__}")
         if limit is not None and natural("limit", limit) >= 2**32:
             limit = None
-        first = b"" if start is None else self._coding.key(start)
-        behind = None if end is None else self._coding.key(end)
-        if limit == 0 or (behind is not None and first >= behind):
+        stem = b"" if prefix is None else self._coding.prefix(prefix)
+        first, behind = (None if key is None else self._coding.key(key) for key in (start, end))
+        if limit == 0 or behind == b"":
             return None
-        return calls.scan(b"", first, behind or b"", limit, reverse, False, False, 0)
+        first, behind = calls.bounds(stem, first or b"", behind or b"")
+        if behind and first >= behind:
+            return None
+        return Loop(self._core, calls.scan(b"", first, behind, limit, reverse, keys_only, False, 0), resume=resume)
 
     async def update(self, first: Any, function: Any, keywords: dict[str, Any]) -> Any:
         """Both forms of `update`."""
         if function is MISSING:
             return await self._put_all(first, keywords)
-        default = keywords.pop("default", MISSING)
+        default, milliseconds = keywords.pop("default", MISSING), ttl_ms(keywords.pop("ttl", None))
         if keywords:
             raise TypeError(f"update(key, function) has no argument {min(keywords)!r}")
         check_function(function)
         coding = self._coding
-        encoded = None if default is MISSING else coding.value(first, default)
+        key, encoded = coding.key(first), None if default is MISSING else coding.value(first, default)
+        check_not_nested(self._core().key_turns, coding, [key])
 
-        def change(values: dict[K, V]) -> V:
+        def change(stored: bytes | None) -> tuple[V, bytes]:
+            original: Original | None = None
+            if stored is not None:
+                current, original = coding.open(key, stored)
             # Each run gets its own copy of the default, which it may change.
-            current = values[first] if values else None if encoded is None else coding.copy(encoded)
-            value: V = check_result(function(current))
-            values[first] = value
-            return value
+            given = current if original else None if encoded is None else coding.copy(encoded)
+            value = check_result(function(given))
+            if (
+                value is None
+                and given is not None
+                and coding.encoded(given) != (original.encoded if original else encoded)
+            ):
+                raise TypeError("the function has changed its argument, but returned None: return the new value")
+            return value, coding.replacement(first, value, original)
 
-        return await self.transact([first], change)
+        return await _shared_updates.update(self._core, coding, key, change, milliseconds)
 
-    async def transact(self, keys: Iterable[K], function: Callable[[dict[K, V]], T]) -> T:
-        return await Update(self._core, self._coding).transact(keys, function)
+    async def transact(
+        self, keys: Iterable[K], function: Callable[[dict[K, V]], T], ttl: float | timedelta | None
+    ) -> T:
+        return await Update(self._core, self._coding).transact(keys, function, ttl_ms(ttl))
 
     async def _put_all(self, entries: Any, keywords: dict[str, Any]) -> None:
         if isinstance(entries, (str, bytes, int)):
             raise TypeError("update takes a key and a function, or a mapping")
-        for name in _OPTIONS:
+        for name in (*_OPTIONS, "ttl") if entries is MISSING else _OPTIONS:
             if name in keywords:
                 raise TypeError(f"update(mapping) has no argument {name!r}; to set such a key, put it in the mapping")
+        ttl = _ttl(keywords.pop("ttl", None))
+        if entries is MISSING:
+            entries = ()
         if hasattr(entries, "items"):
             entries = entries.items()
         elif hasattr(entries, "keys"):
             entries = [(key, entries[key]) for key in entries.keys()]  # noqa: SIM118
         pairs: list[tuple[Any, Any]] = [*calls.pairs(entries), *keywords.items()]
         encoded = {self._coding.key(key): self._coding.value(key, value) for key, value in pairs}
-        await self._write(encoded, calls.put_many(encoded, None))
+        await self._write(encoded, calls.put_many(encoded, ttl))
 
     async def _write(self, keys: Iterable[bytes], call: Call[T]) -> T:
         core = self._core()
-        check_not_nested(core, self._coding, keys)
+        check_not_nested(core.key_turns, self._coding, keys)
         return await core.call(call, None)
 
 
@@ -154,6 +194,11 @@ def seconds(name: str, value: T) -> T:
     if isinstance(value, bool) or not (value is None or isinstance(value, Real)):
         raise TypeError(f"`{name}` must be a number of seconds, not {type(value).__name__}")
     return value
+
+
+def ttl_ms(ttl: float | timedelta | None) -> int:
+    """0 without a `ttl`."""
+    return to_ttl_ms(_ttl(ttl))
 
 
 def _ttl(ttl: float | timedelta | None) -> float | timedelta | None:

@@ -2,17 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, ItemsView, Iterable, Iterator, Mapping, MutableMapping, ValuesView
+from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, Mapping, MutableMapping, ValuesView
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from ._arguments import MISSING
 from ._blocking import run
-from ._calls import Message
 from ._coding import Coding, K, V
-from ._typed import ALL_ENTRIES, ALL_KEYS, MISSING, TypedCalls, natural
+from ._loops import iterate
+from ._typed import TypedCalls, natural
 from ._typed_mirror import TypedMirror
 from ._typed_watch import TypedWatch
-from ._types import Entry
 
 if TYPE_CHECKING:
     from _typeshed import SupportsKeysAndGetItem
@@ -51,10 +51,12 @@ class TypedMap(MutableMapping[K, V]):
         return run(self._calls.contains(key))
 
     def __iter__(self) -> Iterator[K]:
-        return self._scan(ALL_KEYS, lambda entry: self._coding.read_key(entry.key))
+        return self._keys()
+
+    def __reversed__(self) -> Iterator[K]:
+        return self._keys(reverse=True)
 
     def __len__(self) -> int:
-        """Scans all keys."""
         return run(self._calls.count())
 
     def __bool__(self) -> bool:
@@ -80,6 +82,18 @@ class TypedMap(MutableMapping[K, V]):
         value = run(self._calls.get(stored))
         return default if value is None else self._coding.read_value(stored, value)
 
+    @overload
+    def get_many(self, keys: Iterable[K], /) -> list[V | None]: ...
+    @overload
+    def get_many(self, keys: Iterable[K], /, default: V | T) -> list[V | T]: ...
+    def get_many(self, keys: Iterable[K], /, default: Any = None) -> Any:
+        """Returns the values of several keys, in their order, all read at one revision."""
+        return run(self._calls.get_many(keys, default))
+
+    def ttl(self, key: K) -> float | None:
+        """Returns the seconds until a key expires; `None` if it never does. Raises `KeyError` if it is absent."""
+        return run(self._calls.ttl(key))
+
     def put(self, key: K, value: V, *, ttl: float | timedelta | None = None) -> None:
         """Sets a key. It expires after `ttl` (seconds); without it, it does not expire."""
         run(self._calls.put(key, value, ttl))
@@ -99,53 +113,94 @@ class TypedMap(MutableMapping[K, V]):
         """Removes the first key, and returns it with its value. No other caller gets the same entry."""
         return run(self._calls.popitem())
 
-    def setdefault(self, key: K, default: V, /) -> V:
-        return run(self._calls.setdefault(key, default))
+    def setdefault(self, key: K, default: V, /, *, ttl: float | timedelta | None = None) -> V:
+        """Sets a key with this `ttl` if it is absent, and returns its value. An existing key stays as it is."""
+        return run(self._calls.setdefault(key, default, ttl))
 
     def clear(self) -> None:
         run(self._calls.clear())
 
-    def items(self) -> ItemsView[K, V]:
-        return _Items(self)
+    @overload
+    def keys(self) -> KeysView[K]: ...
+    @overload
+    def keys(
+        self, *, prefix: K | None = None, reverse: bool = False, limit: int | None = None, resume: bool = False
+    ) -> Iterator[K]: ...
+    def keys(self, **options: Any) -> Any:
+        """With the options of `range`, this and the next two methods return an iterator instead of a view."""
+        return self._keys(**options) if options else _Keys(self)
 
-    def values(self) -> ValuesView[V]:
-        return _Values(self)
+    @overload
+    def values(self) -> ValuesView[V]: ...
+    @overload
+    def values(
+        self, *, prefix: K | None = None, reverse: bool = False, limit: int | None = None, resume: bool = False
+    ) -> Iterator[V]: ...
+    def values(self, **options: Any) -> Any:
+        return self._values(**options) if options else _Values(self)
+
+    @overload
+    def items(self) -> ItemsView[K, V]: ...
+    @overload
+    def items(
+        self, *, prefix: K | None = None, reverse: bool = False, limit: int | None = None, resume: bool = False
+    ) -> Iterator[tuple[K, V]]: ...
+    def items(self, **options: Any) -> Any:
+        return self.range(**options) if options else _Items(self)
 
     def range(
-        self, start: K | None = None, end: K | None = None, *, reverse: bool = False, limit: int | None = None
+        self,
+        start: K | None = None,
+        end: K | None = None,
+        *,
+        prefix: K | None = None,
+        reverse: bool = False,
+        limit: int | None = None,
+        resume: bool = False,
     ) -> Iterator[tuple[K, V]]:
-        """Iterates over the keys from `start` (inclusive) to `end` (exclusive) and their values, at one revision."""
-        request = self._calls.range(start, end, reverse, limit)
-        return self._scan(request, self._coding.read_item) if request else iter(())
+        """Iterates over the keys from `start` (inclusive) to `end` (exclusive) and their values, at one revision.
+
+        With `resume`, it continues at a later revision if its server fails.
+        """
+        return iterate(self._calls.loop(start, end, prefix, reverse, limit, resume), self._coding.read_item)
 
     @overload
-    def update(self, key: K, function: Callable[[V], V], /, *, default: V) -> V: ...
+    def update(
+        self, key: K, function: Callable[[V], V], /, *, default: V, ttl: float | timedelta | None = None
+    ) -> V: ...
     @overload
-    def update(self, key: K, function: Callable[[V | None], V], /) -> V: ...
+    def update(self, key: K, function: Callable[[V | None], V], /, *, ttl: float | timedelta | None = None) -> V: ...
     @overload
-    def update(self, entries: SupportsKeysAndGetItem[K, V] | Iterable[tuple[K, V]], /) -> None: ...
+    def update(
+        self, entries: SupportsKeysAndGetItem[K, V] | Iterable[tuple[K, V]], /, *, ttl: float | timedelta | None = None
+    ) -> None: ...
     @overload
     def update(
         self: TypedMap[str, V], entries: SupportsKeysAndGetItem[str, V] | Iterable[tuple[str, V]] = (), /, **more: V
     ) -> None: ...
-    def update(self, first: Any = (), function: Any = MISSING, /, **keywords: Any) -> Any:
+    def update(self, first: Any = MISSING, function: Any = MISSING, /, **keywords: Any) -> Any:
         """With a key and a function: replaces the value by the function's result, and returns that.
 
         stock.update("apples", lambda count: count + 1, default=0)
 
-        If the key does not exist, the function gets `default`, or `None`. The rules of `transact` apply.
+        If the key does not exist, the function gets `default`, or `None`. The rules of `transact` apply. Concurrent
+        updates of one key share their reads and commits.
 
         With a mapping: sets all its keys in one atomic step.
+
+        `ttl` sets the expiry, as in `put`.
         """
         return run(self._calls.update(first, function, keywords))
 
-    def transact(self, keys: Iterable[K], function: Callable[[dict[K, V]], T]) -> T:
+    def transact(
+        self, keys: Iterable[K], function: Callable[[dict[K, V]], T], *, ttl: float | timedelta | None = None
+    ) -> T:
         """Gives the function a dict of those `keys` that exist, writes what it changes there, and returns its result.
 
-        The change is atomic and applied once, and the keys keep their expiry. If another client changes one of the keys
-        meanwhile, the function runs again. If it raises, nothing is written.
+        The change is atomic and applied once. The keys that it sets expire after `ttl`, or keep their expiry. If
+        another client changes one of the keys meanwhile, the function runs again. If it raises, nothing is written.
         """
-        return run(self._calls.transact(keys, function))
+        return run(self._calls.transact(keys, function, ttl))
 
     def watch(self, *, after: int = 0) -> TypedWatch[K, V]:
         """Returns the entries, and then every change to them, like `Client.watch`."""
@@ -155,14 +210,23 @@ class TypedMap(MutableMapping[K, V]):
         """Keeps a copy of the map in memory. Returns once it is complete."""
         return TypedMirror(self._client.mirror(), self._coding)
 
-    def _scan(self, request: Message, read: Callable[[Entry], T]) -> Iterator[T]:
-        pages = run(self._calls.scan(request))
-        try:
-            while (page := run(pages.next())) is not None:
-                for entry in page:
-                    yield read(entry)
-        finally:
-            pages.close()
+    def _keys(
+        self, *, prefix: K | None = None, reverse: bool = False, limit: int | None = None, resume: bool = False
+    ) -> Iterator[K]:
+        loop = self._calls.loop(None, None, prefix, reverse, limit, resume, keys_only=True)
+        return iterate(loop, lambda entry: self._coding.read_key(entry.key))
+
+    def _values(
+        self, *, prefix: K | None = None, reverse: bool = False, limit: int | None = None, resume: bool = False
+    ) -> Iterator[V]:
+        return iterate(self._calls.loop(None, None, prefix, reverse, limit, resume), self._coding.read)
+
+
+class _Keys(KeysView[K]):
+    _mapping: TypedMap[K, Any]
+
+    def __reversed__(self) -> Iterator[K]:
+        return reversed(self._mapping)
 
 
 class _Items(ItemsView[K, V]):
@@ -173,12 +237,18 @@ class _Items(ItemsView[K, V]):
     def __iter__(self) -> Iterator[tuple[K, V]]:
         return self._mapping.range()
 
+    def __reversed__(self) -> Iterator[tuple[K, V]]:
+        return self._mapping.range(reverse=True)
+
 
 class _Values(ValuesView[V]):
     _mapping: TypedMap[Any, V]
 
     def __iter__(self) -> Iterator[V]:
-        return self._mapping._scan(ALL_ENTRIES, self._mapping._coding.read)
+        return self._mapping._values()
+
+    def __reversed__(self) -> Iterator[V]:
+        return self._mapping._values(reverse=True)
 
     def __contains__(self, value: object) -> bool:
         return any(each == value for each in self)

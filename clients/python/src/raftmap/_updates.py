@@ -1,73 +1,39 @@
-"""Read, change and write back: the calls of a typed map that retry on conflicts. Both clients share this code."""
+"""The calls of a typed map that take turns for their keys, except `update`. Both clients share this code."""
 
 from __future__ import annotations
 
-import inspect
-import math
-import random
-import threading
 from collections.abc import Callable, Iterable
 from typing import Any, Generic, TypeVar
 
 from . import _calls as calls
-from ._calls import Call
-from ._coding import Coding, K, V
+from ._coding import Coding, K, Origins, V
 from ._core import Core
-from ._errors import NotApplied, RaftmapError
-from ._home import Home
-from ._key_turns import KeyTurns, Turn
-from ._types import Committed, Entry
+from ._errors import NotApplied
+from ._functions import Running, check_function, check_not_nested, check_result, is_nested
+from ._key_turns import Turn
+from ._rewrite import Rewrite, noting_outages
+from ._transaction_calls import DELETE, Found, Place, Write
 
 T = TypeVar("T")
 
-#: The longest pause after conflicts: in round trips, and as a share of the timeout.
-PAUSE_ROUND_TRIPS, PAUSE_SHARE = 64, 0.1
 #: The calls of `pop_first` take turns for this key, which no map has.
 _FIRST_KEY = b""
 
 
-class _Functions(threading.local):
-    """The keys of the functions that run on this thread, each with its client and its map."""
+class _Assignments(dict[Any, Any]):
+    """Notes the keys that are set, even to the value that they have."""
 
-    keys: frozenset[tuple[KeyTurns, str, bytes]] = frozenset()
+    def __init__(self, values: dict[Any, Any]) -> None:
+        super().__init__(values)
+        self.assigned: set[Any] = set()
 
+    def __setitem__(self, key: Any, value: Any) -> None:
+        super().__setitem__(key, value)
+        self.assigned.add(key)
 
-_functions = _Functions()
-
-
-def check_not_nested(core: Core, coding: Coding[Any, Any], keys: Iterable[bytes]) -> None:
-    """A write from within a function would wait for that function, or make it conflict forever."""
-    if held := _functions.keys:
-        for key in keys:
-            if (core.key_turns, coding.name, key) in held:
-                raise RuntimeError(
-                    f"cannot write the key {coding.describe(key)} from the function that updates it: "
-                    "return the new value, or in `transact`, change the dict"
-                )
-
-
-class Conflicts:
-    """When a call pauses. It makes 2 attempts in a row, then 3, then 4, with a random pause after each series.
-
-    An attempt that follows a conflict at once needs no read, so it beats new calls, and a longer series beats shorter
-    ones. Pauses are measured in round trips, so that slow servers and distant clients do not drown in failed attempts.
-    """
-
-    def __init__(self, timeout: float) -> None:
-        self.count = 0
-        self._series = self._pause_at = 2
-        self._round_trip, self._pause_max = math.inf, timeout * PAUSE_SHARE
-
-    def record(self, seconds: float) -> float | None:
-        """Takes in a conflict whose transaction took so long. Returns the longest pause, if one is due."""
-        self.count += 1
-        # The shortest one, because others may include an election.
-        self._round_trip = min(self._round_trip, seconds)
-        if self.count < self._pause_at:
-            return None
-        self._series += 1
-        self._pause_at += self._series
-        return min(PAUSE_ROUND_TRIPS * self._round_trip, self._pause_max)
+    def update(self, *given: Any, **more: Any) -> None:
+        for key, value in dict(*given, **more).items():
+            self[key] = value
 
 
 class Update(Generic[K, V]):
@@ -79,26 +45,33 @@ class Update(Generic[K, V]):
         self._io, self._turns, self._timeout = first.io, first.key_turns, first.timeout
         self._turn = Turn()
 
-    async def transact(self, keys: Iterable[K], function: Callable[[dict[K, V]], T]) -> T:
-        if isinstance(keys, (str, bytes, bytearray, int)):
-            raise TypeError(f"several keys are a list, not {type(keys).__name__}")
-        named = {self._coding.key(key): key for key in keys}
+    async def transact(self, keys: Iterable[K], function: Callable[[dict[K, V]], T], ttl_ms: int) -> T:
+        named = {self._coding.key(key): key for key in several(keys)}
         check_function(function)
-        check_not_nested(self._core(), self._coding, named)
+        check_not_nested(self._turns, self._coding, named)
+        rewrite = Rewrite(self._core, self._coding, named)
         try:
             timeout = await self._take_turn(named)
-            return await self._repeat(named, function, timeout)
+            deadline = self._io.now() + self._timeout
+            while True:
+                result, writes = self._apply(named, await rewrite.read(timeout), function, ttl_ms)
+                if not writes or await rewrite.commit(writes):
+                    return result
+                if self._io.now() >= deadline:
+                    raise rewrite.gave_up()
+                timeout = rewrite.hold.time_for_read(deadline)
         finally:
             self._turns.end(self._turn)
+            await rewrite.end()
 
     async def pop_first(self) -> tuple[K, V]:
         try:
             timeout = await self._take_turn([_FIRST_KEY])
             began = self._io.now()
-            while first := await self._call(calls.FIRST_KEY, timeout):
+            while first := await noting_outages(self._turns, self._core().call(calls.FIRST_KEY, timeout)):
                 key = self._coding.read_key(first.key)
-                check_not_nested(self._core(), self._coding, [first.key])
-                if entry := await self._call(calls.pop(first.key)):
+                check_not_nested(self._turns, self._coding, [first.key])
+                if entry := await noting_outages(self._turns, self._core().call(calls.pop(first.key), None)):
                     return key, self._coding.read_value(entry.key, entry.value, is_removed=True)
                 if self._io.now() >= began + self._timeout:
                     raise NotApplied(f"others kept removing the first key of the map {self._coding.name!r}")
@@ -107,102 +80,40 @@ class Update(Generic[K, V]):
             self._turns.end(self._turn)
 
     async def _take_turn(self, keys: Iterable[bytes]) -> float:
-        # A call from within a function does not queue: two of them could wait for each other.
-        places = [] if _functions.keys else [(self._coding.name, key) for key in keys]
-        return await self._turns.take(self._turn, places, self._timeout)
-
-    async def _repeat(self, named: dict[bytes, K], function: Callable[[dict[K, V]], T], timeout: float) -> T:
-        began, conflicts = self._io.now(), Conflicts(self._timeout)
-        read = calls.get_many(named, False, 0)
-        # In another cluster, the same revision of a key can have another value.
-        home = self._core().home
-        entries = await self._call(read, timeout)
-        while True:
-            found = dict(zip(named, entries, strict=True))
-            result, changes = self._apply(named, found, function)
-            if not changes:
-                return result
-            sent = self._io.now()
-            try:
-                committed = await self._commit(found, changes, home)
-            except NotApplied:
-                if not home.is_left:
-                    raise
-                home = self._core().home
-                entries = await self._call(read)
-                continue
-            if committed.succeeded:
-                return result
-            entries, pause = committed.entries, conflicts.record(self._io.now() - sent)
-            if self._io.now() >= began + self._timeout:
-                keys = ", ".join(repr(key) for key in list(named.values())[:10]) + (", ..." if len(named) > 10 else "")
-                reason = f"other writers kept changing the keys {keys} of the map {self._coding.name!r}"
-                raise NotApplied(f"{reason}; gave up after {self._timeout:g} s", attempts=conflicts.count)
-            if pause is not None:
-                await self._io.sleep(random.random() * pause)
-                entries = await self._call(read)
+        """Returns the timeout of the first request."""
+        came = self._io.now()
+        if not is_nested():
+            await self._turns.take(self._turn, [(self._coding.name, key) for key in keys], self._timeout)
+        return self._turns.time_left(came, self._timeout)
 
     def _apply(
-        self, named: dict[bytes, K], found: dict[bytes, Entry | None], function: Callable[[dict[K, V]], T]
-    ) -> tuple[T, dict[bytes, bytes | None]]:
-        """Runs the function. Returns its result, and the new value of each key that it changed; `None`: deleted."""
-        coding = self._coding
-        values = {named[stored]: coding.read(entry) for stored, entry in found.items() if entry}
-        before = {coding.key(key): self._encoded_again(key, value) for key, value in values.items()}
-        outer = _functions.keys
-        _functions.keys = outer | {(self._turns, coding.name, stored) for stored in named}
+        self, named: dict[bytes, K], found: Found, function: Callable[[dict[K, V]], T], ttl_ms: int
+    ) -> tuple[T, dict[Place, Write]]:
+        """Runs the function. Returns its result, and what it has changed."""
+        coding, origins = self._coding, Origins()
+        opened = {stored: coding.open(stored, entry.value) for (_, stored), entry in found.items() if entry}
+        values = {named[stored]: origins.add(*each) for stored, each in opened.items()}
+        if ttl_ms:
+            values = _Assignments(values)
         self._turn.running_since = self._io.now()
         try:
-            result = check_result(function(values))
+            with Running(self._turns, found):
+                result = check_result(function(values))
         finally:
-            _functions.keys, self._turn.running_since = outer, None
-        after = {coding.key(key): coding.value(key, value) for key, value in values.items()}
+            self._turn.running_since = None
+        after = {coding.key(key): value for key, value in values.items()}
         if unnamed := after.keys() - named.keys():
             raise ValueError(f"the function set the key {coding.describe(min(unnamed))}: add it to the list of keys")
-        return result, {stored: after.get(stored) for stored in named if after.get(stored) != before.get(stored)}
-
-    def _encoded_again(self, key: K, value: V) -> object:
-        """A value that was read, as this client writes it. If it cannot, the function can still replace it."""
-        try:
-            return self._coding.value(key, value)
-        except (TypeError, ValueError):
-            return object()
-
-    async def _commit(
-        self, found: dict[bytes, Entry | None], changes: dict[bytes, bytes | None], home: Home
-    ) -> Committed:
-        try:
-            return await self._call(calls.replace(found, changes, checks_expiry=True).only_in(home))
-        except NotApplied as error:
-            # The first release has no conditions on expiry.
-            is_old = error.code == "UNSUPPORTED" or (error.code == "INVALID" and error.field.startswith("conditions"))
-            if not is_old or any(entry and entry.expires_at_ms for entry in found.values()):
-                raise
-        return await self._call(calls.replace(found, changes, checks_expiry=False).only_in(home))
-
-    async def _call(self, call: Call[T], timeout: float | None = None) -> T:
-        if call.response is not None:
-            return call.read(call.response)
-        began = self._io.now()
-        try:
-            result = await self._core().call(call, timeout)
-        except RaftmapError as error:
-            if not error.is_final:
-                self._turns.timed_out(began, error)
-            raise
-        self._turns.responded()
-        return result
+        writes = {(coding.name, stored): DELETE for stored in opened.keys() - after.keys()}
+        for stored, value in after.items():
+            key, own = named[stored], opened[stored][1] if stored in opened else None
+            data = coding.replacement(key, value, origins.of(value) or own)
+            if not own or data != own.stored or key in getattr(values, "assigned", ()):
+                writes[coding.name, stored] = Write(data, ttl_ms or None)
+        return result, writes
 
 
-def check_function(function: object) -> None:
-    if not callable(function):
-        raise TypeError(f"the second argument must be a function, not {type(function).__name__}")
-
-
-def check_result(result: T) -> T:
-    """Refuses the result of a function whose body has not run."""
-    if inspect.isawaitable(result):
-        if inspect.iscoroutine(result):
-            result.close()
-        raise TypeError("the function must not be async: it can run several times, and other updates wait for it")
-    return result
+def several(keys: Iterable[K]) -> list[K]:
+    if isinstance(keys, (str, bytes, bytearray, int)):
+        raise TypeError(f"several keys are a list, not {type(keys).__name__}")
+    return list(keys)

@@ -1,0 +1,202 @@
+"""One run of a transaction's function: what it has read, all at one revision, and what it wants to write."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable
+from typing import Any
+
+from . import _transaction_calls as calls
+from ._arguments import MISSING
+from ._calls import Call
+from ._coding import Coding, Original, Origins
+from ._core import Core
+from ._errors import ClientClosed, NotApplied, RaftmapError
+from ._functions import check_not_nested
+from ._hold import Hold
+from ._home import Home
+from ._transaction_calls import DELETE, Found, Place, Snapshot, Write
+from ._types import Entry
+
+
+class Conflict(Exception):
+    """Unwinds a function whose reads are outdated. It runs again, even if it catches this."""
+
+    def __init__(self) -> None:
+        super().__init__("another writer has changed a key that this transaction has read: it will run again")
+
+
+class Slot:
+    """A key as the function sees it."""
+
+    def __init__(self, coding: Coding[Any, Any], key: Any, stored: bytes | None) -> None:
+        self.coding, self.key, self.stored = coding, key, stored
+        #: The object that the function has, and may change in place. Until there is one, `stored` counts.
+        self.value = MISSING
+        self.original: Original | None = None
+        self.is_set = False
+        self.ttl_ms: int | None = None
+
+    @property
+    def exists(self) -> bool:
+        return self.value is not MISSING or self.stored is not None
+
+
+class Attempt:
+    def __init__(
+        self, core: Callable[[], Core], hold: Hold, home: Home, deadline: float, ahead: Snapshot | None
+    ) -> None:
+        """`ahead` has the keys that the function will probably read."""
+        self._core, self._hold, self._home, self._deadline = core, hold, home, deadline
+        self._revision, self._ahead = (ahead.revision, ahead.found) if ahead else (0, {})
+        self._validating = core().io.gate(1)
+        #: The keys that were read, as they are at `_revision`.
+        self.found: Found = {}
+        self.slots: dict[Place, Slot] = {}
+        self._origins = Origins()
+        #: Objects that were read with another type since, and how they were then.
+        self._superseded: list[tuple[Coding[Any, Any], Any, Any, bytes | None]] = []
+        #: Why nothing can be committed, whatever the function does next.
+        self.doom: Exception | None = None
+        #: The keys of a read that has found a conflict.
+        self.missed: list[Place] = []
+        self.is_over = False
+
+    def check(self) -> None:
+        if self.is_over:
+            raise RuntimeError("the transaction is over: use `tx` only while its function runs")
+        if self.doom:
+            raise self.doom
+
+    async def load(self, coding: Coding[Any, Any], keys: Iterable[Any]) -> list[Slot]:
+        """Reads the keys that the function has not used yet."""
+        self.check()
+        places = [((coding.name, coding.key(key)), key) for key in keys]
+        # No map has the empty key.
+        unknown = {place: None for place, _ in places if place not in self.slots and place[1]}
+        if not (unknown.keys() <= self._ahead.keys()):
+            await self._read(coding.name, [place for place in unknown if place not in self.found])
+        for place, key in places:
+            if place not in self.slots:
+                if place[1] and place not in self.found:
+                    self.found[place] = self._ahead[place]
+                entry = self.found.get(place)
+                self.slots[place] = Slot(coding, key, entry.value if entry else None)
+        return [self.slots[place] for place, _ in places]
+
+    def value(self, coding: Coding[Any, Any], slot: Slot) -> Any:
+        """Of a key that exists. Each read returns the same object."""
+        self._use(coding, slot)
+        if slot.value is MISSING:
+            assert slot.stored is not None
+            slot.value, slot.original = coding.open(coding.key(slot.key), slot.stored)
+            self._origins.add(slot.value, slot.original)
+        return slot.value
+
+    def put(self, coding: Coding[Any, Any], key: Any, value: Any, ttl_ms: int) -> None:
+        self.check()
+        stored = coding.key(key)
+        check_not_nested(self._core().key_turns, coding, [stored], self.found)
+        # The error belongs to this line of the function, not to the commit.
+        coding.value(key, value)
+        if not (slot := self.slots.get((coding.name, stored))):
+            slot = self.slots[coding.name, stored] = Slot(coding, key, None)
+            slot.ttl_ms = 0
+        self._use(coding, slot)
+        if slot.value is MISSING and slot.stored is not None:
+            slot.original = coding.original(slot.stored)
+        slot.value, slot.is_set = value, True
+        if ttl_ms:
+            slot.ttl_ms = ttl_ms
+
+    def delete(self, coding: Coding[Any, Any], slot: Slot) -> None:
+        check_not_nested(self._core().key_turns, coding, [coding.key(slot.key)], self.found)
+        slot.value, slot.stored, slot.original, slot.ttl_ms = MISSING, None, None, 0
+
+    def writes(self) -> dict[Place, Write]:
+        for coding, key, value, encoded in self._superseded:
+            if coding.encoded(value) != encoded:
+                raise RuntimeError(
+                    f"the value of the key {key!r} of the map {coding.name!r} was changed in place "
+                    "after the key was used with another type: assign the value"
+                )
+        writes = {}
+        for place, slot in self.slots.items():
+            entry, data = self.found.get(place), self._bytes(slot)
+            if data is None:
+                if entry or (slot.is_set and place not in self.found):
+                    writes[place] = DELETE
+            elif not entry or data != entry.value or (slot.is_set and slot.ttl_ms is not None):
+                writes[place] = Write(data, slot.ttl_ms)
+            elif slot.ttl_ms is not None:
+                writes[place] = Write(None, slot.ttl_ms)
+        return writes
+
+    def _bytes(self, slot: Slot) -> bytes | None:
+        if slot.value is MISSING:
+            return slot.stored
+        if not slot.is_set and slot.original and slot.coding.encoded(slot.value) == slot.original.encoded:
+            return slot.stored
+        return slot.coding.replacement(slot.key, slot.value, self._origins.of(slot.value) or slot.original)
+
+    def _use(self, coding: Coding[Any, Any], slot: Slot) -> None:
+        """Two typed maps can have the same name. A value passes from one to the other as bytes."""
+        if coding is slot.coding:
+            return
+        if slot.value is not MISSING and coding.values != slot.coding.values:
+            self._superseded.append((slot.coding, slot.key, slot.value, slot.coding.encoded(slot.value)))
+            slot.stored, slot.value, slot.original = self._bytes(slot), MISSING, None
+        slot.coding, slot.key = coding, coding.read_key(slot.coding.key(slot.key))
+
+    async def _read(self, name: str, places: list[Place]) -> None:
+        if not places:
+            return
+        try:
+            call = calls.get_in_map(name, [key for _, key in places])
+            read = await self._call(self._core().of_map(name), call)
+            await self._validating.enter(math.inf)
+            try:
+                self.check()
+                if not self._revision:
+                    self._revision = read.revision
+                elif not self._is_consistent(read):
+                    read = await self._validate(places)
+                self.found.update(read.found)
+            finally:
+                self._validating.leave()
+        except (RaftmapError, ClientClosed) as error:
+            is_replaced = isinstance(error, NotApplied) and self._home.is_left
+            self.doom = self.doom or (Conflict() if is_replaced else explained(error))
+        self.check()
+
+    def _is_consistent(self, read: Snapshot) -> bool:
+        """Whether these keys were the same at the revision of the earlier ones."""
+        if read.revision <= self._revision:
+            return read.revision == self._revision
+        return all(entry and entry.revision <= self._revision for entry in read.found.values())
+
+    async def _validate(self, places: list[Place]) -> Snapshot:
+        """Moves to a later revision, if all that was read is still the same there."""
+        # Concurrent reads must not take entries of the old revision meanwhile.
+        self._ahead = {}
+        read = await self._call(self._core(), calls.get({*self.found, *places}))
+        if any(_revision(entry) != _revision(read.found[place]) for place, entry in self.found.items()):
+            self.doom, self.missed = self.doom or Conflict(), places
+        self.check()
+        self._revision = read.revision
+        return read
+
+    async def _call(self, core: Core, call: Call[Snapshot]) -> Snapshot:
+        return await self._hold.read(core, call.only_in(self._home), self._hold.time_for_read(self._deadline))
+
+
+def _revision(entry: Entry | None) -> int:
+    return entry.revision if entry else 0
+
+
+def explained(error: Exception, what: str = "transactions over several maps need") -> Exception:
+    """Says what to do if the servers lack the call."""
+    if isinstance(error, NotApplied) and error.code == "UNSUPPORTED":
+        reason = f"{what} newer servers: upgrade all servers of the cluster"
+        return NotApplied(reason, code=error.code, server=error.server, attempts=error.attempts, is_final=True)
+    return error

@@ -1,0 +1,161 @@
+"""Reads keys of one map and writes them back if they are unchanged, again and again. Works with all servers."""
+
+from __future__ import annotations
+
+import math
+import random
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from typing import Any, TypeVar
+
+from . import _transaction_calls as calls
+from ._coding import Coding
+from ._core import Core
+from ._errors import NotApplied, RaftmapError
+from ._hold import CONFLICTS_BEFORE_HOLD, Hold
+from ._key_turns import KeyTurns
+from ._transaction_calls import Found, Place, Write
+
+T = TypeVar("T")
+
+#: The longest pause after conflicts: in round trips, and as a share of the timeout.
+PAUSE_ROUND_TRIPS, PAUSE_SHARE = 64, 0.1
+
+
+class Conflicts:
+    """When a call pauses if the servers give no turns. It makes 2 attempts in a row, then 3, then 4, with a
+    random pause after each series.
+
+    An attempt that follows a conflict at once needs no read, so it beats new calls, and a longer series beats shorter
+    ones. Pauses are measured in round trips, so that slow servers and distant clients do not drown in failed attempts.
+    """
+
+    def __init__(self, timeout: float) -> None:
+        self.count = 0
+        self._series = self._pause_at = 2
+        self._round_trip, self._pause_max = math.inf, timeout * PAUSE_SHARE
+
+    def record(self, seconds: float) -> float | None:
+        """Takes in a conflict whose transaction took so long. Returns the longest pause, if one is due."""
+        self.count += 1
+        # The shortest one, because others may include an election.
+        self._round_trip = min(self._round_trip, seconds)
+        if self.count < self._pause_at:
+            return None
+        self._series += 1
+        self._pause_at += self._series
+        return min(PAUSE_ROUND_TRIPS * self._round_trip, self._pause_max)
+
+
+class Rewrite:
+    """Alternate `read` and `commit` until the commit succeeds, and call `end` in any case."""
+
+    def __init__(self, core: Callable[[], Core], coding: Coding[Any, Any], keys: Collection[bytes]) -> None:
+        """`core` returns the current one of the map, or raises `ClientClosed`."""
+        first = core()
+        self._core, self._coding, self._keys = core, coding, keys
+        self._io, self._turns, self._timeout = first.io, first.key_turns, first.timeout
+        # In another cluster, the same revision of a key can have another value.
+        self._home = first.home
+        self.hold, self._can_hold = Hold(core), True
+        self.conflicts, self._pause = Conflicts(self._timeout), 0.0
+        #: The entries, unless they have to be read.
+        self._found: Found | None = None
+        self.needs_read = True
+
+    @property
+    def found(self) -> Found:
+        assert self._found is not None
+        return self._found
+
+    async def read(self, timeout: float | None) -> Found:
+        """After a conflict, this may need no request."""
+        await self.end()
+        if self._home.is_left:
+            self._home, self._found = self._core().home, None
+        if self._can_hold and self.conflicts.count >= CONFLICTS_BEFORE_HOLD:
+            await self._take_hold(timeout)
+        if self._pause:
+            await self._io.sleep(random.random() * self._pause)
+            self._found, self._pause = None, 0.0
+        if self._found is None:
+            self._found = await self._get(timeout)
+        self.needs_read = False
+        return self._found
+
+    async def _take_hold(self, timeout: float | None) -> None:
+        places = [(self._coding.name, key) for key in self._keys]
+        try:
+            self._found, self._pause = (await self.hold.take(places, self._home, timeout)).found, 0.0
+        except NotApplied as error:
+            if error.field == "turn":
+                raise self.gave_up() from None
+            if not error.is_final:
+                raise
+            # The servers are older.
+            self._can_hold = False
+
+    async def commit(self, writes: Mapping[Place, Write]) -> bool:
+        """Returns whether the keys were still as `read` has returned them."""
+        found, sent = self.found, self._io.now()
+        self._found, self.needs_read = None, True
+        try:
+            if self.hold.turn:
+                succeeded = await noting_outages(self._turns, self.hold.commit(found, writes, self._home))
+            else:
+                self._found = await self._replace(found, writes)
+                succeeded = self._found is None
+        except NotApplied:
+            if not self._home.is_left:
+                raise
+            return False
+        if not succeeded:
+            self._pause = self.conflicts.record(self._io.now() - sent) or 0.0
+        return succeeded
+
+    async def confirm(self) -> bool:
+        """The same without writes."""
+        before, self._found, self.needs_read = self._found, None, True
+        self._found = await self._get(None)
+        return self._found == before
+
+    async def end(self) -> None:
+        await self.hold.release(self._home)
+
+    def gave_up(self) -> NotApplied:
+        keys = [self._coding.describe(key) for key, _ in zip(self._keys, range(10), strict=False)]
+        names = ", ".join(keys) + (", ..." if len(self._keys) > len(keys) else "")
+        reason = f"other writers kept changing the keys {names} of the map {self._coding.name!r}"
+        return NotApplied(f"{reason}; gave up after {self._timeout:g} s", attempts=self.conflicts.count)
+
+    async def _get(self, timeout: float | None) -> Found:
+        call = calls.get_in_map(self._coding.name, self._keys)
+        if call.response is not None:
+            return {}
+        return (await noting_outages(self._turns, self._core().call(call, timeout))).found
+
+    async def _replace(self, found: Found, writes: Mapping[Place, Write]) -> Found | None:
+        def send(checks_expiry: bool) -> Awaitable[Found | None]:
+            call = calls.replace(found, writes, checks_expiry=checks_expiry).only_in(self._home)
+            return noting_outages(self._turns, self._core().call(call, None))
+
+        try:
+            return await send(checks_expiry=True)
+        except NotApplied as error:
+            # The first release has no conditions on expiry.
+            is_old = error.code == "UNSUPPORTED" or (error.code == "INVALID" and error.field.startswith("conditions"))
+            if not is_old or any(entry and entry.expires_at_ms for entry in found.values()):
+                raise
+        return await send(checks_expiry=False)
+
+
+async def noting_outages(turns: KeyTurns, call: Awaitable[T]) -> T:
+    """Tells the calls that queue whether the servers respond."""
+    began = turns.now()
+    try:
+        result = await call
+    except RaftmapError as error:
+        if not error.is_final:
+            turns.timed_out(began, error)
+        raise
+    turns.responded()
+    return result

@@ -1,0 +1,108 @@
+"""The calls that read keys, and write them if they are unchanged: in one map, or in several."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping
+from typing import Any, NamedTuple
+
+from . import _messages as messages
+from ._calls import Call, Message
+from ._messages import encode
+from ._types import Entry
+
+#: The name of a map, and a key in it.
+Place = tuple[str, bytes]
+Found = dict[Place, Entry | None]
+
+
+class Write(NamedTuple):
+    """What happens to a key."""
+
+    #: `None`: it keeps its value.
+    value: bytes | None = None
+    #: 0: it never expires. `None`: it keeps the expiry with which it was found.
+    ttl_ms: int | None = None
+    deletes: bool = False
+
+
+DELETE = Write(deletes=True)
+
+
+class Snapshot(NamedTuple):
+    """Keys at one revision."""
+
+    revision: int
+    found: Found
+    time_ms: int = 0
+    #: Until a commit names it, other writes to the keys wait.
+    turn: int = 0
+
+
+def get_in_map(name: str, keys: Collection[bytes]) -> Call[Snapshot]:
+    """For the `Core` of that map. All servers know this call."""
+    places = [(name, key) for key in keys]
+    request = encode({"keys": [messages.base64(key) for key in keys]})
+    return Call("Map/Get", request, lambda response: _snapshot(places, response), response=None if keys else {})
+
+
+def get(places: Iterable[Place], *, holds: bool = False) -> Call[Snapshot]:
+    ordered, maps = sorted(places), dict[str, list[str]]()
+    for name, key in ordered:
+        maps.setdefault(name, []).append(messages.base64(key))
+    request = encode({"maps": [{"map": name, "keys": keys} for name, keys in maps.items()]})
+    method = "Transactions/Hold" if holds else "Transactions/Get"
+    return Call(method, request, lambda response: _snapshot(ordered, response), response=None if ordered else {})
+
+
+def _snapshot(places: list[Place], response: Message) -> Snapshot:
+    numbers = [int(response.get(name, 0)) for name in ("revision", "clusterTimeMs", "turn")]
+    return Snapshot(numbers[0], _found(places, response), numbers[1], numbers[2])
+
+
+def _found(places: Collection[Place], response: Message) -> Found:
+    return dict(zip(places, messages.entries(response.get("results", []), len(places)), strict=True))
+
+
+def replace(found: Found, writes: Mapping[Place, Write], *, checks_expiry: bool) -> Call[Found | None]:
+    """The same as `commit`, for the `Core` of the only map. After a conflict, it returns the current entries."""
+    (changes,) = _changes(found, writes, checks_expiry).values()
+    request = encode({**changes, "otherwise": [{"get": messages.base64(key)} for _, key in found]})
+    return Call(
+        "Map/Txn",
+        request,
+        lambda response: None if response.get("succeeded") else _found(found, response),
+        is_write=True,
+    )
+
+
+def commit(found: Found, writes: Mapping[Place, Write], turn: int) -> Call[bool]:
+    """Writes if all keys are still as they were found, and returns whether they were."""
+    maps = [{"map": name, **changes} for name, changes in _changes(found, writes, True).items()]
+    request = encode({"maps": maps, "turn": str(turn)})
+    return Call("Transactions/Commit", request, lambda response: response.get("succeeded", False), is_write=True)
+
+
+def release(turn: int) -> Call[None]:
+    """Ends a turn. It is safe to repeat, so it needs no session."""
+    return Call("Transactions/Commit", encode({"turn": str(turn)}), lambda _: None)
+
+
+def _changes(found: Found, writes: Mapping[Place, Write], checks_expiry: bool) -> dict[str, dict[str, list[Any]]]:
+    maps: dict[str, dict[str, list[Any]]] = {name: {"conditions": [], "then": []} for name, _ in (*found, *writes)}
+    for (name, key), entry in found.items():
+        maps[name]["conditions"].append({"key": messages.base64(key), "revision": str(entry.revision if entry else 0)})
+    for (name, key), write in writes.items():
+        conditions, then, encoded = maps[name]["conditions"], maps[name]["then"], messages.base64(key)
+        if write.deletes:
+            then.append({"delete": encoded})
+        elif write.value is None:
+            then.append({"extend": {"key": encoded, "ttlMs": str(write.ttl_ms)}})
+        else:
+            then.append({"put": messages.put_entry(key, write.value, write.ttl_ms or 0)})
+            if write.ttl_ms is None and (entry := found.get((name, key))):
+                # A new expiry does not change the revision.
+                if checks_expiry:
+                    conditions.append({"key": encoded, "expiresAtMs": str(entry.expires_at_ms or 0)})
+                if entry.expires_at_ms:
+                    then.append({"expireAt": {"key": encoded, "timeMs": str(entry.expires_at_ms)}})
+    return maps
