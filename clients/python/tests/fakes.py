@@ -40,10 +40,10 @@ Response = Mapping[str, Any] | str
 Respond = Callable[[Mapping[str, Any]], Response]
 
 
-def failure(code: str, *, applied: bool | None = False, retry_after_ms: int = 0) -> Response:
+def failure(code: str, *, applied: bool | None = False, retry_after_ms: int = 0, field: str = "") -> Response:
     """A `Failure`; `applied=None`: it is not known whether it was."""
     fields = [(2, 0 if applied is None else 1), (4, CODES.index(code)), (7, retry_after_ms)]
-    encoded = bytearray(b"\x0a\x03why")
+    encoded = bytearray(b"\x0a\x03why\x2a%c%s" % (len(field), field.encode()))
     for number, value in fields:
         encoded.append(number << 3)
         while value > 0x7F:
@@ -52,7 +52,7 @@ def failure(code: str, *, applied: bool | None = False, retry_after_ms: int = 0)
         encoded.append(value)
     value = b2a_base64(encoded, newline=False).decode().rstrip("=")
     outcome = "UNKNOWN" if applied is None else "NOT_APPLIED"
-    in_pipeline = {"reason": "why", "outcome": outcome, "code": code, "retryAfterMs": retry_after_ms}
+    in_pipeline = {"reason": "why", "outcome": outcome, "code": code, "field": field, "retryAfterMs": retry_after_ms}
     return {"error": [{"type": "raftmap.v1.Failure", "value": value}], "failure": in_pipeline}
 
 

@@ -9,17 +9,18 @@ from typing import Any
 import pytest
 from servers import Servers
 
-PAGE = Path(__file__).parents[3] / "docs/python.md"
+DOCS = Path(__file__).parents[3] / "docs"
 
 
+@pytest.mark.parametrize("page", ["python.md", "recipes.md"])
 def test_the_examples_run(
-    servers: Servers, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    page: str, servers: Servers, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setenv("RAFTMAP_ENDPOINTS", ",".join(servers.endpoints))
     monkeypatch.setenv("RAFTMAP_CERTS", str(servers.certs))
     monkeypatch.setenv("RAFTMAP_AS", "app")
-    examples = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
-    names: dict[str, Any] = {}
+    examples = re.findall(r"```python\n(.*?)```", (DOCS / page).read_text(), re.DOTALL)
+    names: dict[str, Any] = {"__name__": __name__}
     for example in examples:
         exec(example, names)
     with names["client"] as client:

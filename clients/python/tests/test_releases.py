@@ -1,17 +1,25 @@
-"""Programs that were written against a release of this package go on working."""
+"""Programs that were written against a release of this package go on working, and so do released servers."""
 
 from __future__ import annotations
 
+import asyncio
+import itertools
 import os
 import subprocess
 import sys
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from servers import PATIENCE, Servers
 
+from raftmap import AsyncClient, Client, NotApplied
+
+REPOSITORY = Path(__file__).parents[3]
 #: They are a part of the repository, not of the package.
-PROGRAMS = sorted(Path(__file__).parents[3].glob("tests/releases/*/programs/uses_the_client.py"))
+PROGRAMS = sorted(REPOSITORY.glob("tests/releases/*/programs/uses_the_client.py"))
+#: The first and the last release without the services `Ranges` and `Transactions`.
+RELEASES = ["511b0f4", "a674781a"]
 
 
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda path: path.parts[-3])
@@ -27,3 +35,39 @@ def test_a_released_program_works(program: Path, servers: Servers) -> None:
         [sys.executable, program], env=environment, capture_output=True, text=True, timeout=2 * PATIENCE, check=False
     )
     assert done.returncode == 0, done.stderr
+
+
+# A release that is not kept as a program is built, which takes minutes.
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("release", RELEASES)
+def test_the_client_works_with_a_released_server(
+    release: str, start: Callable[..., Servers], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    subprocess.run([REPOSITORY / ".ci/released", release, tmp_path / "raftmap"], check=True)
+    monkeypatch.setattr("servers.BINARY", str(tmp_path / "raftmap"))
+    old = start(size=1, tls=False)
+
+    async def with_asyncio() -> None:
+        async with AsyncClient(old.endpoints, timeout=PATIENCE) as client:
+            stock = client.typed("", int, int)
+            await asyncio.gather(*(stock.update(0, lambda count: count + 1) for _ in range(20)))
+            assert (await stock.len(), [value async for value in stock.values(limit=2)]) == (2000, [1020, 1])
+
+    with Client(old.endpoints, timeout=PATIENCE) as client:
+        stock, runs = client.typed("", int, int), itertools.count(1)
+        stock.update({number: number for number in range(2000)})
+        assert (len(stock), list(stock.keys(reverse=True, resume=True))) == (2000, list(range(2000))[::-1])
+
+        def interfere(count: int) -> int:
+            """Often enough that the update asks for a turn."""
+            if (run := next(runs)) <= 3:
+                with Client(old.endpoints, timeout=PATIENCE) as other:
+                    other.typed("", int, int)[0] = run
+            return count + 997
+
+        assert stock.update(0, interfere) == 1000
+        asyncio.run(with_asyncio())
+        for call in (lambda: client.transact(lambda tx: tx[stock].pop(1)), lambda: stock.ttl(1)):
+            with pytest.raises(NotApplied, match="newer servers: upgrade all servers") as error:
+                call()
+            assert error.value.is_final

@@ -10,6 +10,7 @@ import threading
 import zlib
 from collections.abc import Iterator, MutableMapping
 from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
 from pathlib import Path
 from typing import Any
 
@@ -193,6 +194,29 @@ def test_keys_expire(typed: Any, raw: Client) -> None:
     assert (logins.expire("a", None), logins.expire("b", 1), raw.get("a").expires_at_ms) == (True, False, None)
     logins.expire("a", 0.01)
     until("the key to expire", lambda: logins.get("a") is None)
+
+
+def test_every_write_can_set_an_expiry(typed: Any) -> None:
+    hits = typed(str, int)
+    hits.update({"same": 1, "assigned": 1, "read": 1, "exists": 1})
+    hits.update({"mapping": 1}, ttl=timedelta(hours=1))
+    hits.update("new", lambda count: count + 1, default=0, ttl=3600)
+    hits.update("new", lambda count: count + 1)
+    hits.update("same", abs, ttl=3600)
+    hits.transact(["assigned", "read", "added"], lambda found: found.update(assigned=1, added=1), ttl=3600)
+    assert (hits.setdefault("absent", 2, ttl=3600), hits.setdefault("exists", 2, ttl=3600)) == (2, 1)
+    left = {key: hits.ttl(key) for key in list(hits.keys())}
+    assert (left.pop("read"), left.pop("exists"), len(left)) == (None, None, 6)
+    assert all(3600 - 2 * PATIENCE < seconds <= 3600 for seconds in left.values())
+    with pytest.raises(KeyError):
+        hits.ttl("missing")
+
+
+def test_several_keys_are_read_at_once_and_the_empty_key_is_absent(typed: Any) -> None:
+    stock = typed(str, int | None)
+    stock.update({"a": 1, "b": None})
+    assert stock.get_many(iter(["b", "c", "a", "", "a"]), default=0) == [None, 0, 1, 0, 1]
+    assert (stock.get_many([]), stock.get(""), stock.pop("", 5), stock.expire("", 1)) == ([], None, 5, False)
 
 
 def test_a_value_of_another_type_names_its_key(typed: Any, raw: Client, name: str) -> None:

@@ -4,9 +4,10 @@ from collections.abc import Mapping, MutableMapping
 from dataclasses import dataclass
 from decimal import Decimal
 
+from pydantic import TypeAdapter
 from typing_extensions import assert_type
 
-from raftmap import AsyncClient, AsyncTypedMap, Client, TypedMap
+from raftmap import AsyncClient, AsyncTransaction, AsyncTypedMap, Client, Committed, Transaction, TypedMap
 
 
 @dataclass
@@ -36,6 +37,19 @@ def with_threads(client: Client) -> MutableMapping[str, int]:
     assert_type(dict(stock.range("a", "b")), dict[str, int])
     stock.update({"apples": 1})
     stock.update(apples=1)
+    stock.update({"apples": 1}, ttl=60)
+    assert_type(client.typed("carts", int, TypeAdapter(Cart)), TypedMap[int, Cart])
+    assert_type(stock.get_many(["apples"]), list[int | None])
+    assert_type(next(stock.keys(prefix="a", reverse=True)), str)
+
+    def take(tx: Transaction) -> int:
+        tx[stock]["apples"] -= 1
+        tx[stock]["apples"] = "3"  # type: ignore[assignment]
+        len(tx[stock])  # type: ignore[arg-type]
+        return tx[stock].get("pears", 0)
+
+    assert_type(client.transact(take), int)
+    assert_type(client.transact([], []), Committed)
     with stock.watch() as watch, stock.mirror() as mirror:
         assert_type(next(watch).changes[0].value, int | None)
         copy: Mapping[str, int] = mirror
@@ -64,6 +78,12 @@ async def with_asyncio(client: AsyncClient) -> None:
     async with await carts.mirror() as mirror:
         assert_type(mirror[1], Cart)
 
+    async def empty(tx: AsyncTransaction) -> Cart:
+        tx[carts].delete(2)  # type: ignore[unused-coroutine]
+        return await tx[carts].pop(1)
+
+    assert_type(await client.transact(empty), Cart)
+    await client.transact(lambda tx: 1)  # type: ignore[arg-type, return-value]
     carts.put(1, Cart([]))  # type: ignore[unused-coroutine]
     await carts.put("1", Cart([]))  # type: ignore[arg-type]
     carts[1]  # type: ignore[index]

@@ -292,11 +292,12 @@ class AsyncioFlag:
         loop = asyncio.get_running_loop()
         waiting: asyncio.Future[bool] = loop.create_future()
         self._waiting.add(waiting)
-        timer = Timer(loop, seconds, _settle, waiting, False)
+        timer = Timer(loop, seconds, _settle, waiting, False) if seconds < math.inf else None
         try:
             await waiting
         finally:
-            timer.cancel()
+            if timer:
+                timer.cancel()
             self._waiting.discard(waiting)
 
 

@@ -177,11 +177,14 @@ def _readiness(raw: socket.socket, *, to_write: bool) -> Callable[[float], objec
 
 
 class BlockingGate:
-    """Takes no lock while it has free places: each operation of a deque is atomic."""
+    """Gives its places in order of arrival. While some are free, it needs no lock: a deque's operations are atomic."""
 
     def __init__(self, places: int) -> None:
         self._places = deque([None] * places)
+        #: Setting a flag gives it a place.
         self._waiting: deque[BlockingFlag] = deque()
+        #: Reentrant: a signal handler can call the client.
+        self._lock = threading.RLock()
 
     def _take_at_once(self) -> bool:
         try:
@@ -191,37 +194,36 @@ class BlockingGate:
         return True
 
     async def enter(self, until: float) -> bool:
-        join = self._waiting.append
-        while not self._take_at_once():
-            if (left := until - now()) <= 0:
-                return False
-            flag = BlockingFlag()
-            try:
-                join(flag)
-                if not self._places:
-                    await flag.wait(left)
-            except BaseException:
-                self._wake_next(flag)
-                raise
-            if not flag.is_set:
-                self._wake_next(flag)
-            # If a newcomer takes the place first, this caller is still next.
-            join = self._waiting.appendleft
-        return True
+        if self._take_at_once():
+            return True
+        flag = BlockingFlag()
+        try:
+            self._waiting.append(flag)
+            self._serve()
+            await flag.wait(until - now())
+        except BaseException:
+            if self._stop_waiting(flag):
+                self.leave()
+            raise
+        return self._stop_waiting(flag)
 
     def leave(self) -> None:
         self._places.append(None)
         if self._waiting:
-            self._wake_next()
+            self._serve()
 
-    def _wake_next(self, leaving: BlockingFlag | None = None) -> None:
-        """A caller that leaves the queue may have been woken at that moment, and passes this on."""
-        if leaving:
-            with suppress(ValueError, IndexError):
-                self._waiting.remove(leaving)
-        if self._places:
-            with suppress(IndexError):
+    def _serve(self) -> None:
+        with self._lock:
+            while self._waiting and self._take_at_once():
                 self._waiting.popleft().set()
+
+    def _stop_waiting(self, flag: BlockingFlag) -> bool:
+        """Returns whether it has a place."""
+        with self._lock, suppress(ValueError):
+            if not flag.is_set:
+                self._waiting.remove(flag)
+            return flag.is_set
+        return False
 
 
 class BlockingTurns(BlockingGate):

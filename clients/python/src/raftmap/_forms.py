@@ -61,8 +61,8 @@ def union(kind: object, given: list[Form]) -> Form:
     for place, member in enumerate(members):
         if any(_look_alike(member, other) for other in members[:place]):
             raise unsupported(kind, "its members look alike in JSON")
-    # In `float | int`, an int stays one.
-    members.sort(key=lambda member: member.is_lenient)
+    # In `float | int`, an int stays one, and so does a float in `Decimal | float`.
+    members.sort(key=lambda member: (member.is_lenient, member.is_converted))
 
     def first_match(converters: list[Convert]) -> Convert:
         def convert(value: Any) -> Any:

@@ -9,7 +9,7 @@ from typing import TypeVar
 from . import _transaction_calls as calls
 from ._calls import Call
 from ._core import Core
-from ._errors import ClientClosed, RaftmapError
+from ._errors import ClientClosed, NotApplied, RaftmapError
 from ._home import Home
 from ._transaction_calls import Found, Place, Snapshot, Write
 
@@ -21,6 +21,11 @@ CONFLICTS_BEFORE_HOLD = 2
 RELEASE_TIMEOUT = 1.0
 #: Seconds that a read has even if its call has waited for almost all of its time.
 READ_TIMEOUT_MIN = 0.5
+
+
+def waited_in_vain(error: NotApplied) -> bool:
+    """Whether `take` has failed because others had the turn all the time."""
+    return error.code == "DEADLINE" or error.field == "turn"
 
 
 class Hold:

@@ -30,7 +30,9 @@ class Json:
 
     def encode(self, value: Any) -> bytes:
         try:
-            return _ENCODER.encode(self._write(value)).encode()
+            written = self._write(value)
+            # Starting the encoder takes ten times as long as this, and counters are the busiest keys.
+            return b"%d" % written if type(written) is int else _ENCODER.encode(written).encode()
         except Mismatch as mismatch:
             raise mismatch.explained() from None
         except RecursionError:

@@ -11,7 +11,7 @@ from . import _transaction_calls as calls
 from ._coding import Coding
 from ._core import Core
 from ._errors import NotApplied, RaftmapError
-from ._hold import CONFLICTS_BEFORE_HOLD, Hold
+from ._hold import CONFLICTS_BEFORE_HOLD, Hold, waited_in_vain
 from ._key_turns import KeyTurns
 from ._transaction_calls import Found, Place, Write
 
@@ -87,7 +87,7 @@ class Rewrite:
         try:
             self._found, self._pause = (await self.hold.take(places, self._home, timeout)).found, 0.0
         except NotApplied as error:
-            if error.field == "turn":
+            if waited_in_vain(error):
                 raise self.gave_up() from None
             if not error.is_final:
                 raise

@@ -17,7 +17,7 @@ from typing import Any
 from ._coding import Coding
 from ._core import Core
 from ._errors import ClientClosed, NotApplied, OutcomeUnknown, RaftmapError
-from ._functions import Running, is_nested
+from ._functions import Running, check_not_nested, is_nested
 from ._io import Flag
 from ._key_turns import Turn
 from ._rewrite import Rewrite
@@ -60,6 +60,7 @@ async def update(core: Callable[[], Core], coding: Coding[Any, Any], key: bytes,
     """`core` returns the current one of the map, or raises `ClientClosed`."""
     first, queues = core(), not is_nested()
     turns, place = first.key_turns, (coding.name, key)
+    check_not_nested(turns, coding, [key])
     caller = Caller(change, ttl_ms, first.io.now() + first.timeout)
     while True:
         batch: Batch | None = None
@@ -75,7 +76,7 @@ async def update(core: Callable[[], Core], coding: Coding[Any, Any], key: bytes,
             if batch and caller.state is not State.DONE:
                 batch.remove(caller)
         if caller.state is State.DONE:
-            if caller.error:
+            if caller.error is not None:
                 raise caller.error
             return caller.result
         if first.io.now() >= caller.deadline:
@@ -117,19 +118,28 @@ class Batch:
                 caller.state = State.OUT
             if self._called is caller:
                 self._call_next()
+            self._wake_first()
+
+    def _wake_first(self) -> None:
+        """Another caller may be the first now, and has to start its timer."""
+        with self._lock:
+            if self._waiting:
+                next(iter(self._waiting)).become(State.WAITING)
 
     async def follow(self, caller: Caller) -> None:
         """Waits until the caller is done or out. Runs its function when the batch asks for that."""
         while True:
             with self._lock:
-                state, value, left = caller.state, self._value, caller.deadline + GRACE - self._io.now()
+                state, value, left = caller.state, self._value, math.inf
                 if state is State.DONE or state is State.OUT:
                     return None
-                if state is State.WAITING and left <= 0:
+                # Timers are expensive, so only the first in the queue has one. It has the earliest deadline.
+                is_first = state is State.WAITING and next(iter(self._waiting)) is caller
+                if is_first and (left := caller.deadline + GRACE - self._io.now()) <= 0:
                     return self.remove(caller)
                 flag = caller.flag = self._io.flag()
             if state is not State.CALLED:
-                await flag.wait(left if left > 0 else math.inf)
+                await flag.wait(left)
                 continue
             changed = self._run(caller, value, Exception)
             with self._lock:
@@ -223,6 +233,7 @@ class Batch:
         self._turn.running_since = self._io.now()
         await self._run_functions(owner)
         self._turn.running_since = None
+        self._wake_first()
         try:
             if self._value != stored or self._ttl_ms:
                 succeeded = await self._rewrite.commit({self._place: Write(self._value, self._ttl_ms or None)})
@@ -259,6 +270,7 @@ class Batch:
         # Those that have run do not wait for a slow function. It starts over, and is then the first of its commit.
         await all_ran.wait(self._timeout / 4)
         if self._called and not self._ran:
+            self._wake_first()
             await all_ran.wait(self._timeout * 3 / 4)
         with self._lock:
             if self._called:
@@ -314,11 +326,13 @@ class Batch:
     def _expire(self) -> None:
         if late := self._due(self._io.now()):
             self._finish(late, self.timeout_error())
+        self._wake_first()
 
     def _fail_read(self, error: Exception, deadline: float) -> None:
         """Callers that have time left get another read."""
         is_final = not isinstance(error, RaftmapError) or error.is_final
         self._finish(self._due(math.inf if is_final else max(deadline, self._io.now()) + GRACE), error)
+        self._wake_first()
 
     def _fail_commit(self, error: Exception) -> None:
         if isinstance(error, NotApplied) and error.is_final and len(self._ran) > 1:
@@ -326,6 +340,6 @@ class Batch:
             self._callers_max = 1
         else:
             # A function that has raised may have seen a value that was never stored.
-            self._finish([caller for caller in self._ran if not caller.error], error)
+            self._finish([caller for caller in self._ran if caller.error is None], error)
         self._run_again(self._ran)
         self._expire()

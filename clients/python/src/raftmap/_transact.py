@@ -15,7 +15,7 @@ from ._attempt import Attempt, Conflict, explained
 from ._core import Core
 from ._errors import NotApplied
 from ._functions import Running, is_nested
-from ._hold import CONFLICTS_BEFORE_HOLD, Hold
+from ._hold import CONFLICTS_BEFORE_HOLD, Hold, waited_in_vain
 from ._key_turns import Turn
 from ._transaction_calls import Place, Snapshot, Write
 
@@ -106,7 +106,7 @@ class Transact:
         try:
             return await self._read_ahead()
         except NotApplied as error:
-            if error.field == "turn":
+            if waited_in_vain(error):
                 raise self._gave_up() from None
             # The function may need other keys this time, so only its own reads can fail it for good.
             if self._home.is_left or (error.is_final and error.code != "UNSUPPORTED"):

@@ -135,7 +135,6 @@ class TypedCalls(Generic[K, V]):
         check_function(function)
         coding = self._coding
         key, encoded = coding.key(first), None if default is MISSING else coding.value(first, default)
-        check_not_nested(self._core().key_turns, coding, [key])
 
         def change(stored: bytes | None) -> tuple[V, bytes]:
             original: Original | None = None
