@@ -10,6 +10,7 @@ const { Limit } = require("./waiting.cjs");
 const FIRST_PAGE_BYTES = 4 << 10;
 const PAGE_BYTES_MAX = 1 << 20;
 const PAGE_GROWTH = 8;
+const PAGES_AHEAD_MAX = 12; // about what an unpaced scan has in the buffers of server and client
 
 // Milliseconds.
 const PROGRESS_EVERY = 5000;
@@ -24,7 +25,8 @@ const YIELD_EVERY = 100;
  * @typedef {object} Requests
  * @property {(scan: ScanMessage, home?: Home) => Promise<Opened>} open
  * @property {(stream: Opened["stream"]) => Promise<Page>} next
- * @property {(limit: Limit) => () => void} enter Lets the signal and `close` stop the limit, and returns what takes that back.
+ * @property {(loop: Loop, limit: Limit) => () => void} enter Counts the loop as open, and lets the signal and `close` stop the limit. Returns
+ *   what takes that back.
  */
 
 class Loop {
@@ -72,6 +74,13 @@ class Loop {
     return now - this.#yieldedAt < YIELD_EVERY ? undefined : this.#yield();
   }
 
+  /** Requests pages that the caller may never need, and returns whether it did. With the last page, the server has room for another scan. */
+  readAhead() {
+    const count = this.#opened?.isPaced ? PAGES_AHEAD_MAX - this.#requested.filter(Boolean).length : 0;
+    for (let at = 0; at < count; at += 1) this.#request(PAGE_BYTES_MAX);
+    return count > 0;
+  }
+
   /** Frees the snapshot on the server. */
   close() {
     this.#isDone = true;
@@ -97,7 +106,7 @@ class Loop {
     this.#requested = [];
     this.#requestedAt = performance.now();
     const limit = new Limit(Infinity, "stop");
-    this.#leave = this.#requests.enter(limit);
+    this.#leave = this.#requests.enter(this, limit);
     limit.onStop((why) => {
       this.#stopped = why;
       this.#free();
@@ -108,7 +117,7 @@ class Loop {
   /** @param {Opened} opened @returns {Promise<Page>} */
   async #continue({ stream, isPaced }) {
     if (!isPaced) return await this.#requests.next(stream);
-    if (!this.#requested.some(Boolean)) this.#requestPage();
+    this.#requestPage();
     for (;;) {
       const page = await this.#requests.next(stream);
       if (page.done) return page;
@@ -128,7 +137,9 @@ class Loop {
     throw error;
   }
 
+  /** Does nothing if a page is on its way. */
   #requestPage() {
+    if (this.#requested.some(Boolean)) return;
     this.#pageBytes = Math.min(this.#pageBytes * PAGE_GROWTH, PAGE_BYTES_MAX);
     this.#request(this.#pageBytes);
   }

@@ -44,10 +44,12 @@ class Ranges {
     return new Loop(message, options.resume ?? false, {
       open: (scan, home) => runner.run(this.#scope, options, { ...READ, home }, (call) => this.#openLoop(call, scan)),
       next: (stream) => this.#next(stream, options),
-      enter: (limit) => {
+      enter: (loop, limit) => {
+        runner.loops.add(loop);
         const leave = runner.enter(this.#scope, options, limit);
         runner.network.enter(); // the connection is in use between two pages, too
         return () => {
+          runner.loops.delete(loop);
           leave();
           runner.network.leave();
         };
@@ -118,7 +120,7 @@ class Ranges {
 
   /** Falls back to `Map/Scan` for an older server, and for a proxy that waits for the end of a request. @param {Call} call @param {Message} scan */
   async #openLoop(call, scan) {
-    const { network, unpacedUntil } = this.#runner;
+    const { unpacedUntil } = this.#runner;
     const connection = await this.#pick(call, scan);
     const now = performance.now();
     if (now < (unpacedUntil.get(connection.server) ?? 0)) return await this.#openAt(connection, call, "Map/Scan", scan);
@@ -131,13 +133,20 @@ class Ranges {
       const { code, next } = error.facts;
       const isBuffered = !code && next === "elsewhere" && connection.isOpen && !connection.isDuplex;
       if (code !== "UNSUPPORTED" && !isBuffered) {
-        network.learn(connection, error);
+        this.#learn(connection, error);
         throw error;
       }
     }
     const opened = await this.#openAt(connection, call, "Map/Scan", scan);
     unpacedUntil.set(connection.server, performance.now() + UNPACED_MS);
     return opened;
+  }
+
+  /** @param {Connection} connection @param {unknown} error why a stream did not open */
+  #learn(connection, error) {
+    this.#runner.network.learn(connection, error);
+    // A server runs a limited number of scans, and slow or abandoned loops of this client may be among them.
+    if (error instanceof Failed && error.facts.code === "OVERLOADED") [...this.#runner.loops].some((loop) => loop.readAhead());
   }
 
   /** @param {Call} call @param {Message} message */
@@ -157,7 +166,7 @@ class Ranges {
     try {
       return await open(connection, method, message, new Limit(attempts.attemptTimeoutMs(performance.now()), "elsewhere", limit));
     } catch (error) {
-      this.#runner.network.learn(connection, error);
+      this.#learn(connection, error);
       throw error;
     }
   }

@@ -65,6 +65,8 @@ class Runner {
   keyTurns = new KeyTurns();
   /** The servers at which loops use `Map/Scan`, and until when. @type {Map<string, number>} */
   unpacedUntil = new Map();
+  /** The loops that are open. @type {Set<import("./loop.cjs").Loop>} */
+  loops = new Set();
 
   /**
    * @param {string[]} endpoints

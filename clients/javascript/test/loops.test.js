@@ -9,7 +9,7 @@ import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
 import { Client, NotApplied, present, put } from "raftmap";
 import { startHttpProxy, startProxy } from "./proxy.js";
-import { Cluster } from "./servers.js";
+import { Cluster, until } from "./servers.js";
 
 const COUNT = 50_000;
 /** The server cancels an unpaced scan after 30 s without a read, and a connection after 40 s without a response to its pings. */
@@ -96,6 +96,16 @@ describe("loops", { concurrency: true }, () => {
     assert.deepEqual([await users.values({ limit: 0 }), await collect(users.range({}, { limit: 0 }))], [[], []]);
   });
 
+  test("unfinished loops over 1 MB make room for further ones", async (context) => {
+    const own = connect(context, (await Cluster.start(context, { size: 1, insecure: true })).addresses, { timeoutMs: 20_000 });
+    const some = keys.slice(0, 10_000);
+    await fill(own, "", some);
+    // A server has room for 64, and cancels none within 30 s.
+    const loops = Array.from({ length: 66 }, () => own.typed("").entries()[Symbol.asyncIterator]());
+    for (const loop of loops) await loop.next();
+    assert.deepEqual((await collect(loops[0])).map(([key]) => key), some.slice(1));
+  });
+
   test("a signal ends a loop at its next entry", async () => {
     const abort = new AbortController();
     const loop = collect(users.keys({ signal: abort.signal, resume: true }), (count) => (count === 5000 ? abort.abort() : assert.ok(count < 5000)));
@@ -119,13 +129,16 @@ describe("loops", { concurrency: true }, () => {
   test("after a graceful GOAWAY, loops and waiting calls finish on their connection", async (context) => {
     const proxy = await startHttpProxy(context, cluster.addresses[0], { requestsMax: 20 });
     const behind = connect(context, proxy.address);
-    const waiting = behind.transact([present("go")], [put("gone", "1")], [], { waitMs: 15_000 });
     const seen = await collect(behind.typed("users").keys(), (count) => count % 500 === 0 && behind.members());
-    // Longer than a silent connection lasts.
-    await sleep(2500);
+    assert.deepEqual([seen.length, proxy.count("Ranges/Read"), proxy.connections() > 3], [COUNT, 1, true]);
+
+    const waiting = behind.transact([present("go")], [put("gone", "1")], [], { waitMs: timeoutMs });
+    await until("the transaction waits", () => proxy.count("Map/Txn") > 0);
+    for (const before = proxy.connections(); proxy.connections() === before; ) await behind.members();
+    // Longer than an open connection may be silent.
+    await sleep(3000);
     await behind.put("go", "1");
-    assert.deepEqual([seen.length, (await waiting).succeeded, proxy.count("Ranges/Read")], [COUNT, true, 1]);
-    assert.ok(proxy.connections() > 3);
+    assert.deepEqual([(await waiting).succeeded, proxy.count("Map/Txn")], [true, 1]);
   });
 
   test("behind a proxy that buffers requests, loops fall back to unpaced scans", async (context) => {

@@ -22,9 +22,10 @@ export type Requests = {
     open: (scan: ScanMessage, home?: Home) => Promise<Opened>;
     next: (stream: Opened["stream"]) => Promise<Page>;
     /**
-     * Lets the signal and `close` stop the limit, and returns what takes that back.
+     * Counts the loop as open, and lets the signal and `close` stop the limit. Returns
+     * what takes that back.
      */
-    enter: (limit: Limit) => () => void;
+    enter: (loop: Loop, limit: Limit) => () => void;
 };
 /** @typedef {import("./data.cjs").EntryMessage} EntryMessage */
 /** @typedef {import("./home.cjs").Home} Home */
@@ -35,7 +36,8 @@ export type Requests = {
  * @typedef {object} Requests
  * @property {(scan: ScanMessage, home?: Home) => Promise<Opened>} open
  * @property {(stream: Opened["stream"]) => Promise<Page>} next
- * @property {(limit: Limit) => () => void} enter Lets the signal and `close` stop the limit, and returns what takes that back.
+ * @property {(loop: Loop, limit: Limit) => () => void} enter Counts the loop as open, and lets the signal and `close` stop the limit. Returns
+ *   what takes that back.
  */
 declare class Loop {
     #private;
@@ -45,6 +47,8 @@ declare class Loop {
     nextPage(): Promise<import("./data.cjs").EntryMessage[] | undefined>;
     /** The caller takes an entry. Returns what it has to wait for first, if anything. */
     beforeEntry(): Promise<void> | undefined;
+    /** Requests pages that the caller may never need, and returns whether it did. With the last page, the server has room for another scan. */
+    readAhead(): boolean;
     /** Frees the snapshot on the server. */
     close(): void;
 }

@@ -65,6 +65,8 @@ declare class Runner {
     keyTurns: KeyTurns;
     /** The servers at which loops use `Map/Scan`, and until when. @type {Map<string, number>} */
     unpacedUntil: Map<string, number>;
+    /** The loops that are open. @type {Set<import("./loop.cjs").Loop>} */
+    loops: Set<import("./loop.cjs").Loop>;
     /**
      * @param {string[]} endpoints
      * @param {{ credentials: import("./credentials.cjs").Secrets | undefined, discover: boolean, timeoutMs: number,

@@ -12,7 +12,7 @@ test("the calls have the same names as in Python", () => {
   const camelCase = (/** @type {string} */ name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
   const theirs = [...python.matchAll(/^ {4}def ([a-z]\w*)\(/gm)].map(([, name]) => camelCase(name));
   const own = Object.getOwnPropertyNames(Client.prototype).filter((name) => name !== "constructor");
-  assert.deepEqual(own.sort(), theirs.sort());
+  assert.deepEqual(new Set(own), new Set(theirs));
 });
 
 test("the page of each language has the same topics in the same order", () => {
