@@ -3,6 +3,8 @@ from __future__ import annotations
 import asyncio
 import inspect
 import os
+import subprocess
+import sys
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
@@ -40,6 +42,23 @@ def servers(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Servers]:
     servers = Servers(tmp_path_factory.mktemp("servers"))
     yield servers
     servers.stop()
+
+
+@pytest.fixture(scope="session")
+def slow_loops(tmp_path_factory: pytest.TempPathFactory) -> Iterator[subprocess.Popen[str]]:
+    server = Servers(tmp_path_factory.mktemp("slow-loops"), size=1, tls=False)
+    program = [sys.executable, str(Path(__file__).with_name("slow_loops.py")), server.address(1)]
+    with subprocess.Popen(program, stderr=subprocess.PIPE, text=True) as process:
+        yield process
+        process.kill()
+    server.stop()
+
+
+@pytest.fixture(scope="session", autouse=True)
+def _start_slow_loops_early(request: pytest.FixtureRequest) -> None:
+    """They mostly wait, so other tests run meanwhile."""
+    if any("slow_loops" in getattr(item, "fixturenames", ()) for item in request.session.items):
+        request.getfixturevalue("slow_loops")
 
 
 @pytest.fixture

@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import gc
-import time
+import subprocess
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
 import pytest
@@ -78,36 +77,9 @@ def test_the_collector_can_close_a_loop_while_the_connection_is_locked(rows: Cli
     until("the end of the stream", lambda: not connection.expects_data)
 
 
-def test_a_slow_loop_keeps_its_revision(rows: Client, servers: Servers) -> None:
-    """For longer than a server waits for a scan that is not paced (30 s), and for the response to its ping (40 s)."""
-    hurry_at = time.monotonic() + 45
-
-    def work(seconds: float) -> None:
-        time.sleep(max(0, min(seconds, hurry_at - time.monotonic())))
-
-    def with_threads(seconds: float) -> list[int]:
-        with Client(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client:
-            seen = []
-            for key, value in client.typed("rows", int, str).items():
-                seen.append(len(value))
-                if key == 30:
-                    client.typed("rows", int, str).update(ROWS - 1, lambda last: last)
-                work(seconds if key > 30 else 0)
-            return seen
-
-    async def with_a_blocked_event_loop() -> list[int]:
-        async with AsyncClient(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client:
-            return [work(0.5) or len(entry.value) - 2 async for entry in client.map("rows").scan()]
-
-    with ThreadPoolExecutor(3) as threads:
-        loops = [threads.submit(with_threads, seconds) for seconds in (0.1, 45)]
-        loops.append(threads.submit(asyncio.run, with_a_blocked_event_loop()))
-        work(20)
-        rows.typed("rows", int, str)[ROWS] = "later"
-        try:
-            assert [loop.result() for loop in loops] == [[2000] * ROWS] * 3
-        finally:
-            del rows.typed("rows", int, str)[ROWS]
+def test_a_slow_loop_keeps_its_revision(slow_loops: subprocess.Popen[str]) -> None:
+    _, errors = slow_loops.communicate(timeout=2 * PATIENCE)
+    assert slow_loops.returncode == 0, errors
 
 
 def test_a_loop_continues_after_a_failover_only_with_resume(

@@ -213,6 +213,7 @@ def test_misuse_is_refused_and_writes_nothing(shop: Shop, other: Shop) -> None:
         (lambda tx: tx[shop.stock].put("milk", "1"), TypeError, "must be int"),
         (lambda _: shop.stock.put("tea", 1), RuntimeError, "from the function that updates it"),
         (lambda tx: tx[shop.client.typed("etcd", str, int)].put("a", 1), NotApplied, "INVALID"),
+        (lambda tx: tx[shop.client.typed("etcd", str, int)].get("a") or 1 / 0, NotApplied, "INVALID"),
         (lambda tx: tx[shop.carts].put("a", Cart("x" * 2**20)), NotApplied, "TOO_LARGE"),
     ]:
         with pytest.raises(error, match=reason):

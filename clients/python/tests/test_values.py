@@ -10,7 +10,7 @@ import sys
 from dataclasses import dataclass, field
 from decimal import Decimal
 from pathlib import Path
-from typing import Any, Literal, NamedTuple
+from typing import Any, Literal, NamedTuple, Tuple  # noqa: UP035
 from uuid import UUID, uuid4
 
 import pydantic
@@ -72,6 +72,11 @@ class Renamed(pydantic.BaseModel):
     count: int = pydantic.Field(0, serialization_alias="n")
 
 
+@pydantic.dataclasses.dataclass
+class Link:
+    target: pydantic.AnyUrl
+
+
 KINDS = {
     "datetime": dt.datetime,
     "naive_datetime": dt.datetime,
@@ -119,6 +124,8 @@ def test_everyday_values_are_stored_as_in_all_languages(case: dict[str, str]) ->
         (list[Decimal | float | int], [Decimal("1.10"), 1.5, 1]),
         (list[bytes | list[int]], [b"a", [97]]),
         (User, User(userName="ann", visits=1)),
+        (Link, Link(pydantic.AnyUrl("http://localhost/"))),
+        (Tuple, (1, "a")),  # noqa: UP006
         (Renamed, Renamed(count=5)),
         (dict[str, User | None], {"a": User(userName="ann"), "b": None}),
         (pydantic.TypeAdapter(list[User]), [User(userName="ann")]),

@@ -152,7 +152,8 @@ class Attempt:
         if not places:
             return
         try:
-            call = calls.get_in_map(name, [key for _, key in places])
+            # The revisions of the map `etcd` do not compare with others. With this call, the server refuses it.
+            call = calls.get(places) if name == "etcd" else calls.get_in_map(name, [key for _, key in places])
             read = await self._call(self._core().of_map(name), call)
             await self._validating.enter(math.inf)
             try:

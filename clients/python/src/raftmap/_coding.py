@@ -8,7 +8,7 @@ from typing import Any, Generic, NamedTuple, Protocol, TypeVar, get_origin
 from . import _kept_fields
 from ._errors import DecodeError
 from ._json import Json
-from ._pydantic import Pydantic, is_adapter, is_model
+from ._pydantic import Pydantic, adapter_of_dataclass, is_adapter, is_model
 from ._types import Entry
 
 K = TypeVar("K", bound=str | bytes | int)
@@ -174,9 +174,16 @@ class Coding(Generic[K, V]):
 def _codec_of(values: Any) -> Codec[Any]:
     if is_model(values) or is_adapter(values):
         return Pydantic(values)
-    is_codec = hasattr(values, "encode") and hasattr(values, "decode")
-    codec: Codec[Any] = values if is_codec and not isinstance(get_origin(values) or values, type) else Json(values)
-    return codec
+    if hasattr(values, "encode") and hasattr(values, "decode") and not isinstance(get_origin(values) or values, type):
+        codec: Codec[Any] = values
+        return codec
+    try:
+        return Json(values)
+    except TypeError:
+        # Only now, because earlier releases stored pydantic's dataclasses like all others, without their aliases.
+        if adapter := adapter_of_dataclass(values):
+            return Pydantic(adapter)
+        raise
 
 
 def _integer(stored: bytes) -> int:

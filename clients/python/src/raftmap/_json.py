@@ -84,7 +84,9 @@ class _Forms:
         if origin in (Union, UnionType):
             members = [self.of(member) for member in arguments]
             return _ANY if _ANY in members else union(kind, members)
-        if origin in (list, set, frozenset) or (origin is tuple and (kind is tuple or ... in arguments)):
+        if origin in (list, set, frozenset) or (
+            origin is tuple and (not hasattr(kind, "__args__") or ... in arguments)
+        ):
             return _collection(origin, self.of(arguments[0]) if arguments else _ANY)
         if origin is tuple:
             # Python 3.10 gives `tuple[()]` this argument.

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import sys
 from typing import Any, Protocol, TypeVar
 
 from ._forms import Form, Mismatch, expected
@@ -25,6 +26,12 @@ def is_model(kind: object) -> bool:
 
 def is_adapter(kind: object) -> bool:
     return not isinstance(kind, type) and hasattr(kind, "validate_json") and hasattr(kind, "dump_json")
+
+
+def adapter_of_dataclass(kind: object) -> object | None:
+    """For one that pydantic has made, so that it is imported already."""
+    is_ours = isinstance(kind, type) and hasattr(kind, "__pydantic_validator__")
+    return sys.modules["pydantic"].TypeAdapter(kind) if is_ours else None
 
 
 class Pydantic:
