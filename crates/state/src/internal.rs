@@ -78,10 +78,20 @@ pub fn check_headers(request: &WriteRequest) -> Result<(), InvalidRequest> {
         }
         _ => None,
     };
-    let reason = "the value is only the header of a Redis collection, without its elements. Copy a collection with \
-                  COPY in a Redis client, or with `raftmap export` and `raftmap import`. Change its expiry with `raftmap extend`";
-    field.map_or(Ok(()), |field| Err(InvalidRequest::Number { field, reason }))
+    field.map_or(Ok(()), |field| Err(InvalidRequest::Number { field, reason: BARE_HEADER }))
 }
+
+/// Like [`check_headers`], for the operations of a [part](crate::MapTxn).
+///
+/// # Errors
+/// If one has such a value.
+pub fn check_then_headers(then: &[Operation]) -> Result<(), InvalidRequest> {
+    let refusal = InvalidRequest::Number { field: "then", reason: BARE_HEADER };
+    if has_bare_header(then, false) { Err(refusal) } else { Ok(()) }
+}
+
+const BARE_HEADER: &str = "the value is only the header of a Redis collection, without its elements. Copy a collection with \
+    COPY in a Redis client, or with `raftmap export` and `raftmap import`. Change its expiry with `raftmap extend`";
 
 fn has_bare_header(operations: &[Operation], has_conditions: bool) -> bool {
     let adds_elements = |nth: usize, key: &Bytes| matches!(operations.get(nth), Some(Operation::Elements(entry)) if entry.key == *key && !entry.changes.bytes().is_empty());

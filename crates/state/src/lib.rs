@@ -93,10 +93,13 @@ pub use model::level::{
 };
 #[doc(hidden)]
 pub use model::level::{
-    LEVEL_OF_HEADS, LEVEL_OF_IDENTITY, LEVEL_OF_LARGE_WRITES, LEVEL_OF_OUTAGES, LEVEL_OF_PEER_VARIANTS,
-    LEVEL_OF_PREDECESSORS, LEVEL_OF_ROW_COPIES, LEVEL_OF_TURNS, LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES,
+    LEVEL_OF_HEADS, LEVEL_OF_IDENTITY, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAP_TXNS, LEVEL_OF_OUTAGES,
+    LEVEL_OF_PEER_VARIANTS, LEVEL_OF_PREDECESSORS, LEVEL_OF_ROW_COPIES, LEVEL_OF_TURNS, LEVEL_OF_VALUE_FILES,
+    LEVEL_OF_WHOLE_LEASES,
 };
 pub use model::map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};
+#[doc(hidden)]
+pub use model::map_txn::{MapTxn, TXN_MAPS_MAX};
 pub use model::record::Record;
 pub use model::request::{
     AddEntry, Condition, Delete, ElementChanges, ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get,
@@ -121,6 +124,8 @@ pub use rows::applied_state::AppliedState;
 pub use rows::digest::{ContentDigest, Digest};
 #[doc(hidden)]
 pub use rows::records::{ClusterIdentity, Records, RecordsChange};
+#[doc(hidden)]
+pub use rows::scan::KeyCount;
 pub use rows::scan::ScanCursor;
 #[doc(hidden)]
 pub use rows::tracker::Tracked;

@@ -101,15 +101,18 @@ impl Body {
         match self {
             Self::Write(write) => write.request.size_bytes(),
             Self::Part(part) => ITEM_BYTES + part.bytes.len(),
-            Self::Commit(commit) => match &commit.blocks {
-                Blocks::Inline(blocks) => {
-                    let of_predecessors = commit.predecessors.iter().map(|it| keys_bytes(&it.keys));
-                    ITEM_BYTES + keys_bytes(blocks) + of_predecessors.sum::<usize>() + scopes_bytes(commit)
-                }
-                Blocks::Staged { .. } => ITEM_BYTES + scopes_bytes(commit),
-            },
+            Self::Commit(commit) => commit.size_bytes(),
             _ => ITEM_BYTES,
         }
+    }
+}
+
+impl Commit {
+    /// The size while it waits to be proposed, in bytes.
+    pub fn size_bytes(&self) -> usize {
+        let Blocks::Inline(blocks) = &self.blocks else { return ITEM_BYTES + scopes_bytes(self) };
+        let of_predecessors = self.predecessors.iter().map(|it| keys_bytes(&it.keys));
+        ITEM_BYTES + keys_bytes(blocks) + of_predecessors.sum::<usize>() + scopes_bytes(self)
     }
 }
 

@@ -3,15 +3,17 @@
 //! A valid request can always be applied. An invalid one is refused with a code, the field and the limit, and never
 //! reaches the log.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 
 use crate::model::command::{Body, Command, MemberAddress, NewSession};
+use crate::model::map_name::MapName;
+use crate::model::map_txn::{MapTxn, TXN_MAPS_MAX};
 use crate::model::request::{
-    Condition, Delete, ElementsEntry, Get, Operation, PublishEntry, Put, PutEntry, RenameEntry, Scan,
-    SessionTag, Txn, Watch, WatchFrom, WriteRequest,
+    Condition, Delete, ElementsEntry, Expected, Get, Operation, PublishEntry, Put, PutEntry, RenameEntry,
+    Scan, SessionTag, Txn, Watch, WatchFrom, WriteRequest,
 };
 
 pub use crate::model::invalid_request::{ADDRESS_BYTES_MAX, InvalidRequest};
@@ -72,6 +74,11 @@ pub(crate) fn check_possible_condition(condition: &Condition) -> Result<(), Inva
 /// Like [`check_possible`], for an item of a block.
 pub(crate) fn check_possible_operation(operation: &Operation) -> Result<(), InvalidRequest> {
     Total::new(&ANY_FLAGS).operation(&THEN, 0, operation)
+}
+
+/// Like [`check_possible`], for a block.
+pub(crate) fn check_possible_map_txns(parts: &[MapTxn]) -> Result<(), InvalidRequest> {
+    ANY_FLAGS.check_map_txns(parts, None)
 }
 
 /// Checks that some server could have proposed a command from the log, under any flags. If not, the log is corrupted or
@@ -196,12 +203,7 @@ impl RequestLimits {
         let all = txn.conditions.len() + txn.then.len() + txn.otherwise.len();
         self.count("operations", all)?;
         let mut total = Total::new(self);
-        for (position, condition) in txn.conditions.iter().enumerate() {
-            total.key("conditions.key", position, &condition.key)?;
-            if let crate::model::request::Expected::Value(value) = &condition.expected {
-                total.value("conditions.value", value)?;
-            }
-        }
+        total.conditions(&txn.conditions)?;
         for (position, operation) in txn.then.iter().enumerate() {
             total.operation(&THEN, position, operation)?;
         }
@@ -209,6 +211,45 @@ impl RequestLimits {
             total.operation(&OTHERWISE, position, operation)?;
         }
         Ok(())
+    }
+
+    /// Checks a transaction over several maps.
+    ///
+    /// # Errors
+    /// The first violation.
+    #[doc(hidden)]
+    pub fn check_map_txns(
+        &self,
+        parts: &[MapTxn],
+        session: Option<&SessionTag>,
+    ) -> Result<(), InvalidRequest> {
+        check_maps(parts.iter().map(|part| &part.map))?;
+        self.count("operations", parts.iter().map(|part| part.conditions.len() + part.then.len()).sum())?;
+        let mut total = Total::new(self);
+        for MapTxn { conditions, then, .. } in parts {
+            total.conditions(conditions)?;
+            for (position, operation) in then.iter().enumerate() {
+                if matches!(operation, Operation::Elements(_) | Operation::Rename(_)) {
+                    let reason = "cannot have elements or rename: use Txn";
+                    return Err(InvalidRequest::Number { field: "then", reason });
+                }
+                total.operation(&THEN, position, operation)?;
+            }
+        }
+        session.map_or(Ok(()), check_session)
+    }
+
+    /// Checks a get from several maps.
+    ///
+    /// # Errors
+    /// The first violation.
+    #[doc(hidden)]
+    pub fn check_map_gets(&self, gets: &[(MapName, Get)]) -> Result<(), InvalidRequest> {
+        check_maps(gets.iter().map(|(map, _)| map))?;
+        self.count("keys", gets.iter().map(|(_, get)| get.keys.len()).sum())?;
+        let mut total = Total::new(self);
+        let mut keys = gets.iter().flat_map(|(_, get)| get.keys.iter().enumerate());
+        keys.try_for_each(|(position, key)| total.key("keys", position, key))
     }
 
     /// Checks a get.
@@ -284,6 +325,24 @@ impl RequestLimits {
             None => Ok(()),
         }
     }
+}
+
+/// Checks the maps of one transaction.
+fn check_maps<'a>(maps: impl ExactSizeIterator<Item = &'a MapName>) -> Result<(), InvalidRequest> {
+    let (actual, limit) = (maps.len() as u64, TXN_MAPS_MAX as u64);
+    if actual > limit {
+        return Err(InvalidRequest::TooLarge { field: "maps", actual, limit, unit: "maps" });
+    }
+    let mut seen = BTreeSet::new();
+    for map in maps {
+        let reason = match map {
+            _ if map.is_versioned() => "cannot include the map etcd: use an etcd client for it",
+            _ if !seen.insert(map) => "must not name a map twice",
+            _ => continue,
+        };
+        return Err(InvalidRequest::Number { field: "maps", reason });
+    }
+    Ok(())
 }
 
 fn check_session(tag: &SessionTag) -> Result<(), InvalidRequest> {
@@ -381,6 +440,16 @@ impl<'a> Total<'a> {
     ) -> Result<(), InvalidRequest> {
         self.key(fields[0], position, key)?;
         self.value(fields[1], value)
+    }
+
+    fn conditions(&mut self, conditions: &[Condition]) -> Result<(), InvalidRequest> {
+        for (position, condition) in conditions.iter().enumerate() {
+            self.key("conditions.key", position, &condition.key)?;
+            if let Expected::Value(value) = &condition.expected {
+                self.value("conditions.value", value)?;
+            }
+        }
+        Ok(())
     }
 
     fn operation(

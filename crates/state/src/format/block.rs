@@ -2,10 +2,13 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::operation::{decode_expected, decode_operation, put_expected, put_operation};
+use super::operation::{
+    decode_condition, decode_expected, decode_operation, put_condition, put_expected, put_operation,
+};
 use super::{DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, put_bytes, put_list, put_varint};
 use crate::model::command::{Blocks, Commit, Part, Predecessor, StageId, WriteId};
 use crate::model::map_name::MapName;
+use crate::model::map_txn::MapTxn;
 use crate::model::request::{Condition, Operation, PublishEntry, SessionId, SessionTag};
 
 const CONDITIONS: u8 = 1;
@@ -13,6 +16,7 @@ const OPERATIONS: u8 = 2;
 const WRITE: u8 = 3;
 const BEFORE: u8 = 4;
 const MESSAGES: u8 = 5;
+const MAPS: u8 = 6;
 
 const GROWS: u8 = FLAG_0;
 const STARTS_BLOCK: u8 = FLAG_1;
@@ -30,6 +34,8 @@ pub(crate) enum Block {
     Before(u64),
     /// Messages of the default map. Needs [`crate::LEVEL_OF_TURNS`].
     Messages(Vec<PublishEntry>),
+    /// A transaction over several maps. It is the only block.
+    Maps(Vec<MapTxn>),
 }
 
 impl Block {
@@ -39,6 +45,16 @@ impl Block {
 
     pub(crate) fn encode_before(deadline_ms: u64) -> Bytes {
         [&[BEFORE][..], &deadline_ms.to_le_bytes()].concat().into()
+    }
+
+    pub(crate) fn encode_maps(parts: &[MapTxn]) -> Bytes {
+        let mut out = BytesMut::from(&[MAPS][..]);
+        put_list(&mut out, parts, |out, MapTxn { map, conditions, then }| {
+            put_bytes(out, map.as_bytes());
+            put_list(out, conditions, put_condition);
+            put_list(out, then, put_operation);
+        });
+        out.freeze()
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
@@ -62,6 +78,14 @@ impl Block {
                         .push(PublishEntry { key: decoder.bytes("key")?, value: decoder.bytes("message")? });
                 }
                 Ok(Self::Messages(messages))
+            }
+            MAPS => {
+                let parts = decoder.list("maps", |decoder| {
+                    let (map, conditions) =
+                        (decode_map(decoder)?, decoder.list("conditions", decode_condition)?);
+                    Ok(MapTxn { map, conditions, then: decoder.list("operations", decode_operation)? })
+                })?;
+                decoder.end("maps").map(|()| Self::Maps(parts))
             }
             value => Err(DecodeError::Unknown { what: "block", value }),
         }
@@ -211,6 +235,7 @@ pub(super) fn decode_commit(
         grows: flags & GROWS != 0,
         is_renewal: flags & IS_RENEWAL != 0,
         answer_bytes_max,
+        is_of_maps: false,
         predecessors: Vec::new(),
         turn: None,
         unwritten: None,

@@ -17,9 +17,9 @@ use super::{
 };
 use crate::model::command::{Body, Command, Commit, Member, MemberAddress, NewSession, SessionLimits, Write};
 use crate::model::level::{
-    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_OUTAGES,
-    LEVEL_OF_PREDECESSORS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS,
-    LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_TURNS, LEVEL_OF_VERSIONS,
+    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAP_TXNS, LEVEL_OF_MAPS,
+    LEVEL_OF_OUTAGES, LEVEL_OF_PREDECESSORS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS,
+    LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_TURNS, LEVEL_OF_VERSIONS,
 };
 use crate::model::map_name::MapName;
 use crate::model::request::{
@@ -70,6 +70,11 @@ const COMMIT: u8 = 17;
 const COMMIT_WITH_RESULTS: u8 = 18;
 const OUTAGE: u8 = 19;
 const COMMIT_WITH_PREDECESSORS: u8 = 20;
+const COMMIT_OF_MAPS: u8 = 21;
+
+fn is_commit(kind: u8) -> bool {
+    matches!(kind, COMMIT | COMMIT_WITH_RESULTS | COMMIT_WITH_PREDECESSORS | COMMIT_OF_MAPS)
+}
 
 /// A command together with the encoding of its request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -233,9 +238,7 @@ impl Command {
         let write = matches!(kind, PUT | DELETE | TXN | TXN_OF_RENEWALS | AWAITED_TXN | DROP_MAP | VERSIONED);
         let of_kind = match kind {
             _ if write => TAGGED | IN_MAP | WITH_ELEMENTS | OF_RECORDS | GUARDED,
-            COMMIT | COMMIT_WITH_RESULTS | COMMIT_WITH_PREDECESSORS => {
-                TAGGED | GUARDED | IN_TURN | IF_UNWRITTEN
-            }
+            _ if is_commit(kind) => TAGGED | GUARDED | IN_TURN | IF_UNWRITTEN,
             _ => 0,
         };
         let flags = decoder.flags("command flags", STAMPED | TRACED | HOLDS_EXPIRY | of_kind)?;
@@ -245,9 +248,9 @@ impl Command {
         let (body, request) = if write {
             let (write, request) = decode_write(&mut decoder, kind, flags, guard)?;
             (Body::Write(write), request)
-        } else if matches!(kind, COMMIT | COMMIT_WITH_RESULTS | COMMIT_WITH_PREDECESSORS) {
-            let limit =
-                (kind == COMMIT_WITH_RESULTS).then(|| decoder.varint_u32("answer limit")).transpose()?;
+        } else if is_commit(kind) {
+            let has_results = matches!(kind, COMMIT_WITH_RESULTS | COMMIT_OF_MAPS);
+            let limit = has_results.then(|| decoder.varint_u32("answer limit")).transpose()?;
             let session = if flags & TAGGED == 0 { None } else { Some(decode_tag(&mut decoder)?) };
             // The leader changes these two, so they must not count for the hash of the request.
             let turn = (flags & IN_TURN != 0).then(|| decode_turn(&mut decoder)).transpose()?;
@@ -256,6 +259,7 @@ impl Command {
             let request = RequestBytes { kind, bytes: decoder.rest(), guard };
             let mut commit =
                 Box::new(Commit { turn, unwritten, ..decode_commit(&mut decoder, session, limit)? });
+            commit.is_of_maps = kind == COMMIT_OF_MAPS;
             if kind == COMMIT_WITH_PREDECESSORS {
                 commit.predecessors = decode_predecessors(&mut decoder)?;
             }
@@ -284,7 +288,7 @@ impl Command {
     /// session.
     pub fn level_at_least(bytes: &[u8]) -> u8 {
         let is_of_turns = match *bytes {
-            [VERSION, COMMIT | COMMIT_WITH_RESULTS | COMMIT_WITH_PREDECESSORS, flags, ..] => {
+            [VERSION, kind, flags, ..] if is_commit(kind) => {
                 flags & (IN_TURN | IF_UNWRITTEN | HOLDS_EXPIRY) != 0
             }
             _ => Self::holds_expiry(bytes),
@@ -316,6 +320,7 @@ impl Command {
             [VERSION, COMMIT_WITH_RESULTS, ..] => LEVEL_OF_HEADS,
             [VERSION, OUTAGE, ..] => LEVEL_OF_OUTAGES,
             [VERSION, COMMIT_WITH_PREDECESSORS, ..] => LEVEL_OF_PREDECESSORS,
+            [VERSION, COMMIT_OF_MAPS, ..] => LEVEL_OF_MAP_TXNS,
             _ => u8::MAX,
         }
     }
@@ -430,6 +435,7 @@ impl Body {
             Self::Outage => OUTAGE,
             Self::SetTimeOffset(_) => SET_TIME_OFFSET,
             Self::Part(_) => PART,
+            Self::Commit(commit) if commit.is_of_maps => COMMIT_OF_MAPS,
             Self::Commit(commit) if !commit.predecessors.is_empty() => COMMIT_WITH_PREDECESSORS,
             Self::Commit(commit) if commit.answer_bytes_max.is_some() => COMMIT_WITH_RESULTS,
             Self::Commit(_) => COMMIT,

@@ -5,6 +5,7 @@ use bytes::Bytes;
 use super::Block;
 use crate::model::command::{Blocks, Body, Commit, Write};
 use crate::model::map_name::MapName;
+use crate::model::map_txn::MapTxn;
 use crate::model::request::{Operation, WriteRequest};
 use crate::model::turn::{Written, key_hash};
 
@@ -56,6 +57,11 @@ impl Written {
     }
 
     fn by_commit(commit: &Commit) -> Self {
+        if let Some(parts) = commit.map_txns() {
+            return Self::Parts(
+                parts.iter().map(|it| Self::by_operations(&it.map, it.then.iter())).collect(),
+            );
+        }
         match (commit.operations(), &commit.blocks) {
             (Some(operations), _) => Self::by_operations(&commit.map, operations.iter()),
             // The commit of a staged `Write` names the default map, whichever map that is for.
@@ -66,6 +72,13 @@ impl Written {
 }
 
 impl Commit {
+    /// Its parts, if it is a transaction over several maps that has them itself.
+    pub fn map_txns(&self) -> Option<Vec<MapTxn>> {
+        let (true, Blocks::Inline(blocks)) = (self.is_of_maps, &self.blocks) else { return None };
+        let Ok(Block::Maps(parts)) = Block::decode(blocks.first()?.clone()) else { return None };
+        Some(parts)
+    }
+
     /// Its operations, if it is a transaction that has them itself.
     pub fn operations(&self) -> Option<Vec<Operation>> {
         let Blocks::Inline(blocks) = &self.blocks else { return None };
@@ -74,7 +87,7 @@ impl Commit {
             match Block::decode(block.clone()).ok()? {
                 Block::Operations(more) => operations.extend(more),
                 Block::Conditions(_) | Block::Before(_) | Block::Messages(_) => {}
-                Block::Write(_) => return None,
+                Block::Write(_) | Block::Maps(_) => return None,
             }
         }
         Some(operations)

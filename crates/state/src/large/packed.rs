@@ -7,7 +7,8 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::format::{Block, OpenBlock};
 use crate::model::command::{Blocks, Body, Command, Commit, Part, Predecessor, StageId, Write, WriteId};
 use crate::model::map_name::MapName;
-use crate::model::request::{Condition, ElementsEntry, Expected, Operation, PublishEntry, Txn};
+use crate::model::map_txn::MapTxn;
+use crate::model::request::{Condition, ElementsEntry, Expected, Operation, PublishEntry, SessionTag, Txn};
 use crate::model::turn::{Turn, Unwritten};
 use crate::validate::{InvalidRequest, check_possible_condition, check_possible_operation};
 
@@ -214,6 +215,7 @@ impl PackedTxn {
             grows,
             is_renewal,
             answer_bytes_max: None,
+            is_of_maps: false,
             predecessors: std::mem::take(&mut self.predecessors),
             turn: self.turn.take(),
             unwritten: self.unwritten.take(),
@@ -228,12 +230,26 @@ impl From<Write> for Commit {
         let (session, grows) = (write.session, write.may_grow_the_map());
         let body = Body::Write(Write { session: None, ..write });
         let block = Block::encode_write(&Command { stamped_time_ms: None, trace: None, body }.encode());
+        Self::of_one_block(block, session, grows)
+    }
+}
+
+impl Commit {
+    /// A transaction over several maps. It can be [split](Staging::split).
+    pub fn of_maps(parts: &[MapTxn], session: Option<SessionTag>, answer_bytes_max: u32) -> Self {
+        let grows = parts.iter().flat_map(|part| &part.then).any(Operation::may_grow_the_map);
+        let commit = Self::of_one_block(Block::encode_maps(parts), session, grows);
+        Self { answer_bytes_max: Some(answer_bytes_max), is_of_maps: true, ..commit }
+    }
+
+    fn of_one_block(block: Bytes, session: Option<SessionTag>, grows: bool) -> Self {
         Self {
             map: MapName::default(),
             session,
             grows,
             is_renewal: false,
             answer_bytes_max: None,
+            is_of_maps: false,
             predecessors: Vec::new(),
             turn: None,
             unwritten: None,

@@ -12,7 +12,8 @@ use crate::format::versioned::key as versioned_key;
 use crate::format::{Block, MapRow, table};
 use crate::model::command::{Blocks, Body, Command, Commit};
 use crate::model::map_name::MapId;
-use crate::model::request::{Expected, Operation, PutEntry, WriteRequest};
+use crate::model::map_txn::MapTxn;
+use crate::model::request::{Condition, Expected, Operation, PutEntry, WriteRequest};
 use crate::model::time_offset::TimeOffset;
 use crate::model::versioned::request::{Compare, Keys, Operand, Request};
 use crate::model::versioned::version::Version;
@@ -87,14 +88,14 @@ impl<E: Engine> BatchCost<'_, E> {
         let (Blocks::Inline(blocks), Some(map)) = (&commit.blocks, self.maps.id(&commit.map)) else {
             return false;
         };
+        if commit.session.is_some_and(|tag| self.sessions.has_kept_large(tag)) {
+            return false;
+        }
         let mut checked_keys = commit.predecessors.iter().flat_map(|predecessor| &predecessor.keys);
         checked_keys.all(|key| self.add_row(map, key))
             && blocks.iter().all(|block| match Block::decode(block.clone()) {
-                Ok(Block::Conditions(all)) => all.iter().all(|condition| match condition.expected {
-                    // This one may read the fields of a hash.
-                    Expected::Value(_) => self.add_read(map, &condition.key),
-                    _ => self.add_row(map, &condition.key),
-                }),
+                Ok(Block::Conditions(all)) => all.iter().all(|condition| self.add_condition(map, condition)),
+                Ok(Block::Maps(parts)) => parts.iter().all(|part| self.add_map_txn(part)),
                 Ok(Block::Operations(all)) => all.iter().all(|operation| self.add_operation(map, operation)),
                 Ok(Block::Before(_)) => true,
                 Ok(Block::Messages(all)) => {
@@ -102,6 +103,20 @@ impl<E: Engine> BatchCost<'_, E> {
                 }
                 Ok(Block::Write(_)) | Err(_) => false,
             })
+    }
+
+    fn add_map_txn(&mut self, MapTxn { map, conditions, then }: &MapTxn) -> bool {
+        let Some(map) = self.maps.id(map) else { return false };
+        conditions.iter().all(|condition| self.add_condition(map, condition))
+            && then.iter().all(|operation| self.add_operation(map, operation))
+    }
+
+    fn add_condition(&mut self, map: MapId, condition: &Condition) -> bool {
+        match condition.expected {
+            // This one may read the fields of a hash.
+            Expected::Value(_) => self.add_read(map, &condition.key),
+            _ => self.add_row(map, &condition.key),
+        }
     }
 
     fn add_operation(&mut self, map: MapId, operation: &Operation) -> bool {

@@ -66,23 +66,24 @@ impl<E: Engine> StateMachine<E> {
 
     /// Reserves memory for the changes of a large write. Returns `false` if they are too large for any watcher.
     fn make_room(&self, overlay: &Overlay<'_, E>, index: LogIndex, changes: &mut Vec<Change>) -> bool {
-        let (mut count, mut bytes, mut for_listeners) = (0, 0, None);
+        let (mut count, mut bytes, mut for_listeners) = (0, 0, Vec::new());
         for changed in overlay.map_changes(&self.maps) {
             (count, bytes) = (count + 1, bytes + changed.bytes());
             match changed.kind {
                 // Messages come last. One with events replaces the keys.
                 ChangeKind::Published if changed.key == EVENTS_KEY && changed.map.is_default() => {
-                    for_listeners = None
+                    for_listeners.clear()
                 }
                 ChangeKind::Published => {}
-                _ => for_listeners = Some(changed.map),
+                _ if for_listeners.contains(&changed.map) => {}
+                _ => for_listeners.push(changed.map),
             }
         }
-        let has_use = self.changes.has_use_for(bytes, for_listeners);
+        let has_use = self.changes.has_use_for(bytes, &for_listeners);
         if has_use {
             changes.reserve_exact(count);
         } else {
-            self.changes.skip(index, for_listeners);
+            self.changes.skip(index, &for_listeners);
         }
         has_use
     }

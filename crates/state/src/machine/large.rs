@@ -12,7 +12,9 @@ use crate::model::answer::{Answer, Refusal, TxnAnswer};
 use crate::model::command::{Blocks, Body, Command, Commit, Part, Predecessor, StageId};
 use crate::model::request::{Condition, Expected, Operation, SessionTag};
 use crate::rows::overlay::Overlay;
-use crate::validate::{check_possible, check_possible_condition, check_possible_operation};
+use crate::validate::{
+    check_possible, check_possible_condition, check_possible_map_txns, check_possible_operation,
+};
 
 /// The first block of operations suggests how many rows a commit changes, up to this limit.
 const RESERVED_ROWS_MAX: usize = 1 << 21;
@@ -57,6 +59,7 @@ impl Remaining {
             Block::Messages(messages) => {
                 messages.iter().try_for_each(|it| check_possible_operation(&Operation::Publish(it.clone())))
             }
+            Block::Maps(parts) => check_possible_map_txns(parts),
             Block::Write(_) | Block::Before(_) => Ok(()),
         };
         checked.map_err(|source| StateError::Impossible { index, source })?;
@@ -112,7 +115,7 @@ impl<E: Engine> StateMachine<E> {
     fn apply_blocks(
         &mut self,
         step: &mut Step<'_, '_, E>,
-        Commit { map, blocks, answer_bytes_max, predecessors, unwritten, .. }: Commit,
+        Commit { map, blocks, answer_bytes_max, is_of_maps, predecessors, unwritten, .. }: Commit,
         tag: Option<(SessionTag, u128)>,
     ) -> Result<Result<Answer, Refusal>, StateError> {
         let index = step.index;
@@ -132,6 +135,9 @@ impl<E: Engine> StateMachine<E> {
                 return Err(StateError::Inconsistent("a staged command is not a write"));
             };
             return self.apply_admitted(step, write, tag);
+        }
+        if is_of_maps && let Some((Block::Maps(parts), _)) = first {
+            return self.apply_map_txns(step, parts, answer_bytes_max, tag);
         }
         // The leader has removed the condition that keys are unwritten, unless it does not hold.
         let (Some(conditions), None) = (self.conditions_of(step.overlay, predecessors)?, unwritten) else {

@@ -17,28 +17,32 @@ use crate::rows::overlay::Overlay;
 const CHECKED_PER_NEW_MAP: usize = 2;
 
 impl<E: Engine> StateMachine<E> {
-    /// Writes the row of a map that got its first key.
-    pub(super) fn record_map(
+    /// Writes the rows of maps that got their first key.
+    pub(super) fn record_maps(
         &self,
         overlay: &mut Overlay<'_, E>,
-        name: &MapName,
-        id: MapId,
+        created: &[(MapName, MapId)],
     ) -> Result<(), Refusal> {
-        if self.maps.len() >= MAPS_MAX as usize {
+        if self.maps.len() + created.len() > MAPS_MAX as usize {
             return Err(Refusal::TooManyMaps { limit: MAPS_MAX });
         }
-        overlay.set(table::name_key(name), MapIdRow { group: self.applied.group, id }.encode());
+        for (name, id) in created {
+            overlay.set(table::name_key(name), MapIdRow { group: self.applied.group, id: *id }.encode());
+        }
         Ok(())
     }
 
-    /// Removes the names of maps whose last key was deleted or has expired.
+    /// Removes the names of maps whose last key was deleted or has expired, after `created` new ones.
     pub(super) fn forget_empty_maps(
         &mut self,
         overlay: &mut Overlay<'_, E>,
         index: LogIndex,
+        created: usize,
+        spared: &[MapName],
     ) -> Result<(), StateError> {
         overlay.order_maps();
-        for (name, id) in self.maps.choose(index, CHECKED_PER_NEW_MAP) {
+        let chosen = self.maps.choose(index, CHECKED_PER_NEW_MAP * created);
+        for (name, id) in chosen.into_iter().filter(|(name, _)| !spared.contains(name)) {
             if overlay.keys(&table::map_key(id, &[]), &table::map_end(id)).next().transpose()?.is_none() {
                 overlay.remove(table::name_key(&name));
                 self.maps.remove(&name);
@@ -60,12 +64,12 @@ impl<E: Engine> StateMachine<E> {
         }
         if has_keys {
             self.dropped_map = true;
-            self.maps.drop(name, MapId(index.0));
+            self.maps.drop(name, MapId::created_at(index));
         } else {
             self.maps.remove(name);
         }
         if name.is_default() && has_keys {
-            self.applied.default_map = MapId(index.0);
+            self.applied.default_map = MapId::created_at(index);
         }
     }
 

@@ -6,6 +6,7 @@ mod changes;
 mod large;
 mod losses;
 mod map;
+mod map_txns;
 mod maps;
 mod records;
 mod sessions;

@@ -13,7 +13,7 @@ use crate::model::answer::{Answer, Refusal};
 use crate::model::command::Write;
 use crate::model::map_name::{MapId, MapName};
 use crate::model::request::{SessionTag, WriteRequest};
-use crate::rows::overlay::Overlay;
+use crate::rows::overlay::{Mark, Overlay};
 use crate::rows::whole_hash::Joiner;
 
 impl<E: Engine> StateMachine<E> {
@@ -74,14 +74,30 @@ impl<E: Engine> StateMachine<E> {
         tag: Option<(SessionTag, u128)>,
         change: impl FnOnce(&mut MapStep<'_, '_, E>, &Lookahead) -> Result<Result<Answer, Refusal>, StateError>,
     ) -> Result<Result<Answer, Refusal>, StateError> {
+        let (before, known_id) = (step.overlay.mark(), self.maps.id(&name));
+        let id = known_id.unwrap_or(MapId::created_at(step.index));
+        let result = self.in_map(step, &name, id, change)?;
+        let created = (known_id.is_none() && step.overlay.has_set_key(before)).then(|| (name.clone(), id));
+        let result = self.finish_write(step, before, created.as_slice(), &[], tag, result)?;
+        if let Ok(Answer::MapDropped(dropped)) = &result {
+            self.drop_map(step.overlay, &name, dropped.dropped, step.index);
+        }
+        Ok(result)
+    }
+
+    pub(super) fn in_map<T>(
+        &mut self,
+        step: &mut Step<'_, '_, E>,
+        name: &MapName,
+        id: MapId,
+        run: impl FnOnce(&mut MapStep<'_, '_, E>, &Lookahead) -> T,
+    ) -> T {
         let Step { ref mut overlay, index, log_time_ms, expiry, offset } = *step;
-        let (before, known_id) = (overlay.mark(), self.maps.id(&name));
-        let id = known_id.unwrap_or(MapId(index.0));
         let mut map = MapStep {
             overlay,
             deadlines: &mut self.deadlines,
             tracker: &self.tracker,
-            name: &name,
+            name,
             id,
             index,
             log_time_ms,
@@ -93,9 +109,25 @@ impl<E: Engine> StateMachine<E> {
             returns_values: false,
             joiner: Joiner::default(),
         };
-        let mut result = change(&mut map, &self.lookahead)?;
-        let creates_map = known_id.is_none() && overlay.has_set_key(before);
-        if creates_map && let Err(refusal) = self.record_map(overlay, &name, id) {
+        run(&mut map, &self.lookahead)
+    }
+
+    /// Records the maps that a write has `created`, and keeps its result. If either is refused, the write is rolled back
+    /// to `before`. The maps that are `changed` keep their names even if they are empty now, for their watchers.
+    #[inline]
+    pub(super) fn finish_write(
+        &mut self,
+        step: &mut Step<'_, '_, E>,
+        before: Mark,
+        created: &[(MapName, MapId)],
+        changed: &[MapName],
+        tag: Option<(SessionTag, u128)>,
+        mut result: Result<Answer, Refusal>,
+    ) -> Result<Result<Answer, Refusal>, StateError> {
+        let overlay = &mut *step.overlay;
+        if !created.is_empty()
+            && let Err(refusal) = self.record_maps(overlay, created)
+        {
             overlay.roll_back(before);
             result = Err(refusal);
         }
@@ -106,13 +138,11 @@ impl<E: Engine> StateMachine<E> {
             overlay.roll_back(before);
             return Ok(Err(refusal));
         }
-        if creates_map && result.is_ok() {
-            self.maps.add(name, id);
+        if !created.is_empty() && result.is_ok() {
+            created.iter().for_each(|(name, id)| self.maps.add(name.clone(), *id));
             if !self.has_committed_stage {
-                self.forget_empty_maps(overlay, index)?;
+                self.forget_empty_maps(overlay, step.index, created.len(), changed)?;
             }
-        } else if let Ok(Answer::MapDropped(dropped)) = &result {
-            self.drop_map(overlay, &name, dropped.dropped, index);
         }
         Ok(result)
     }

@@ -17,8 +17,8 @@ use bytes::Bytes;
 use raftmap_raft::NodeId;
 
 use super::level::{
-    LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_PREDECESSORS, LEVEL_OF_RECORDS,
-    LEVEL_OF_TURNS,
+    LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAP_TXNS, LEVEL_OF_MAPS, LEVEL_OF_PREDECESSORS,
+    LEVEL_OF_RECORDS, LEVEL_OF_TURNS,
 };
 use super::map_name::MapName;
 use super::request::{Operation, SessionId, SessionTag, WriteRequest};
@@ -208,6 +208,9 @@ pub struct Commit {
     /// With a limit as in [`Write::answer_bytes_max`], operations have results. Only those of gets and additions have
     /// values, and hashes are not joined. Needs [`crate::LEVEL_OF_HEADS`].
     pub answer_bytes_max: Option<u32>,
+    /// Whether its only block has [parts for several maps](crate::MapTxn). It then has `answer_bytes_max`, names the
+    /// default map, and needs [`crate::LEVEL_OF_MAP_TXNS`].
+    pub is_of_maps: bool,
     /// Further conditions. A commit with them has no `answer_bytes_max`, and needs [`crate::LEVEL_OF_PREDECESSORS`].
     pub predecessors: Vec<Predecessor>,
     /// Needs [`crate::LEVEL_OF_TURNS`].
@@ -243,6 +246,7 @@ impl Commit {
     /// The feature level that the cluster needs for this write; see [`crate::LEVEL`].
     pub fn level(&self) -> u8 {
         match self.answer_bytes_max {
+            _ if self.is_of_maps => LEVEL_OF_MAP_TXNS,
             _ if self.turn.is_some() || self.unwritten.is_some() => LEVEL_OF_TURNS,
             _ if !self.predecessors.is_empty() => LEVEL_OF_PREDECESSORS,
             Some(_) => LEVEL_OF_HEADS,

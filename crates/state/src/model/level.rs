@@ -26,6 +26,7 @@
 //! | 17 | transactions that depend on earlier writes whose results are not known yet |
 //! | 18 | a random identity of the cluster |
 //! | 19 | turns; conditions on absent keys and on ranges; messages of the default map in any transaction |
+//! | 20 | transactions over several maps |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -108,5 +109,9 @@ pub const LEVEL_OF_IDENTITY: u8 = 18;
 #[doc(hidden)]
 pub const LEVEL_OF_TURNS: u8 = 19;
 
+/// The lowest level with [transactions over several maps](crate::MapTxn).
+#[doc(hidden)]
+pub const LEVEL_OF_MAP_TXNS: u8 = 20;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 19;
+pub const LEVEL: u8 = 20;

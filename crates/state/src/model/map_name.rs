@@ -3,6 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use raftmap_raft::LogIndex;
+
 use super::invalid_request::InvalidRequest;
 
 /// The name of a map. The default map has the empty name, which is the [`Default`].
@@ -101,9 +103,21 @@ pub(crate) static DEFAULT_MAP: MapName = MapName(None);
 pub struct MapId(pub(crate) u64);
 
 impl MapId {
-    /// The default map, until it is dropped for the first time. Other maps have the log index of the entry that
-    /// created them as their ID.
+    /// The default map, until it is dropped for the first time.
     pub(crate) const ORIGINAL: Self = Self(0);
+
+    /// The ID of the map that an entry creates.
+    pub(crate) fn created_at(index: LogIndex) -> Self {
+        Self(index.0)
+    }
+
+    /// The ID of a map that a transaction over several maps creates. `nth` is its place there, and below 128.
+    ///
+    /// The ID is above all log indexes. It leaves out their highest bits: only a restore sets those, and it keeps the
+    /// lowest 40.
+    pub(crate) fn created_among(index: LogIndex, nth: u8) -> Self {
+        Self(1 << 62 | (index.0 % (1 << 55)) << 7 | u64::from(nth))
+    }
 
     /// No map has this ID.
     pub(crate) const NONE: Self = Self(u64::MAX);
@@ -121,7 +135,21 @@ impl MapId {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeSet;
+
     use super::*;
+
+    #[test]
+    fn maps_get_different_ids_in_all_generations() {
+        let mut ids = BTreeSet::new();
+        for (step, generation) in (1..).zip([0, 1, 1 << 15, 1 << 16, 270_103, (1 << 22) - 1]) {
+            let index = LogIndex(generation << 40 | step);
+            let among = (0..100).map(|nth| MapId::created_among(index, nth));
+            for id in among.chain([MapId::created_at(index)]) {
+                assert!(ids.insert(id) && id < MapId::of_elements(0), "{id:?} in generation {generation}");
+            }
+        }
+    }
 
     #[test]
     fn a_name_has_up_to_64_characters_of_any_language() {

@@ -14,6 +14,7 @@ pub(crate) mod key_change;
 pub(crate) mod key_range;
 pub(crate) mod level;
 pub(crate) mod map_name;
+pub(crate) mod map_txn;
 pub(crate) mod record;
 pub(crate) mod request;
 pub(crate) mod time_offset;

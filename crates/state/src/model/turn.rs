@@ -73,6 +73,8 @@ pub enum Written {
     Ttls(MapName, Vec<(Bytes, u64)>),
     /// Any key of a map.
     Map(MapName),
+    /// What a transaction changes in each of its maps.
+    Parts(Vec<Written>),
     /// Any key of any map.
     Anything,
 }
@@ -195,6 +197,7 @@ impl Scope {
                 keys.iter().any(|(key, hash)| part.has_hash(*hash) || is_in_range(key))
             }),
             Written::Map(map) => self.of(map).is_some(),
+            Written::Parts(parts) => parts.iter().any(|part| self.is_hit_by(part)),
             Written::Anything => !self.is_empty(),
         }
     }
@@ -202,8 +205,13 @@ impl Scope {
     /// Whether a turn holds back a command. A new TTL changes no listing while nothing expires, and the owner of a lock
     /// gives it up if its renewal is late.
     pub fn holds(&self, written: &Written) -> bool {
-        let Written::Ttls(map, keys) = written else { return self.is_hit_by(written) };
-        self.of(map).is_some_and(|part| part.is_widened || keys.iter().any(|(_, hash)| part.has_hash(*hash)))
+        match written {
+            Written::Parts(parts) => parts.iter().any(|part| self.holds(part)),
+            Written::Ttls(map, keys) => self
+                .of(map)
+                .is_some_and(|part| part.is_widened || keys.iter().any(|(_, hash)| part.has_hash(*hash))),
+            _ => self.is_hit_by(written),
+        }
     }
 
     /// About the size of its encoding.

@@ -82,13 +82,24 @@ impl<E: Engine> MapView<E> {
     /// # Errors
     /// If the response would exceed `answer_bytes_max`, or the engine fails.
     pub fn get_in(&self, map: &MapName, get: &Get, answer_bytes_max: u32) -> Result<GetAnswer, ReadError> {
+        self.get_after(map, get, answer_bytes_max, &mut 0)
+    }
+
+    /// `discarded_bytes` counts what a request has read of hashes that were too large to return.
+    fn get_after(
+        &self,
+        map: &MapName,
+        get: &Get,
+        answer_bytes_max: u32,
+        discarded_bytes: &mut u64,
+    ) -> Result<GetAnswer, ReadError> {
         let (snapshot, Self { applied, hash_bytes_max, .. }) = (&*self.snapshot, self);
         let open_versioned =
             || versioned::View::<E>::new(Arc::clone(&self.snapshot), applied, Arc::default());
         let (versioned, map) =
             (map.is_versioned().then(open_versioned).transpose()?, map_id(snapshot, applied, map)?);
         let limit = u64::from(answer_bytes_max);
-        let (mut bytes, mut discarded_bytes) = (ANSWER_BASE_BYTES, 0);
+        let mut bytes = ANSWER_BASE_BYTES;
         let (mut records, mut has_large_record) = (Vec::with_capacity(get.keys.len()), false);
         for key in &get.keys {
             let mut row = match &versioned {
@@ -96,13 +107,13 @@ impl<E: Engine> MapView<E> {
                 None => live_row(snapshot, map, key, applied)?,
             };
             if let Some(MapRow { elements: Some(id), value, .. }) = &mut row {
-                if discarded_bytes > limit {
+                if *discarded_bytes > limit {
                     return Err(ReadError::AnswerTooLarge { limit });
                 }
                 let (start, end) = (table::map_key(*id, &[]), table::map_end(*id));
                 match whole_hash::join(value, *hash_bytes_max, || snapshot.range(&start, &end))? {
                     Joined::Whole(whole) => *value = whole,
-                    Joined::No { read_bytes } => discarded_bytes += read_bytes,
+                    Joined::No { read_bytes } => *discarded_bytes += read_bytes,
                 }
             }
             let record = row.map(|row| row.into_record(key.clone(), applied.offset));
@@ -118,6 +129,27 @@ impl<E: Engine> MapView<E> {
             records.push(record);
         }
         Ok(GetAnswer { revision: applied.position.index, records })
+    }
+
+    /// Reads keys of several maps into one response.
+    ///
+    /// # Errors
+    /// If the response would exceed `answer_bytes_max`, or the engine fails.
+    pub fn get_from_maps(
+        &self,
+        gets: &[(MapName, Get)],
+        answer_bytes_max: u32,
+    ) -> Result<GetAnswer, ReadError> {
+        let (mut records, mut discarded_bytes, limit) = (Vec::new(), 0, u64::from(answer_bytes_max));
+        for (map, get) in gets {
+            records.extend(self.get_after(map, get, answer_bytes_max, &mut discarded_bytes)?.records);
+            let sizes = || records.iter().map(|record| result_bytes(record.as_ref()));
+            let large = sizes().find(|bytes| ANSWER_BASE_BYTES + bytes > limit).unwrap_or(0);
+            if ANSWER_BASE_BYTES + sizes().sum::<u64>() - large > limit {
+                return Err(ReadError::AnswerTooLarge { limit });
+            }
+        }
+        Ok(GetAnswer { revision: self.applied.position.index, records })
     }
 
     /// Whether all conditions on keys of a map hold.

@@ -172,6 +172,23 @@ pub(crate) fn decode_row(row: Result<Row, EngineError>) -> KeyRow {
     Ok((row_key.slice_ref(key), MapRow::decode(value)?))
 }
 
+/// The keys of a range that were counted so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct KeyCount {
+    /// The revision at which they are counted.
+    pub revision: LogIndex,
+    /// Their number.
+    pub keys: u64,
+    /// Those with an expiry time.
+    pub expiring: u64,
+    /// Whether the range has no further keys.
+    pub is_done: bool,
+}
+
+/// The keys in one step of a count. Each counts more if its value must be read, as in a page.
+const COUNTED_KEYS_MAX: u64 = 20_000;
+const DISCARDED_BYTES_PER_KEY: u64 = 16;
+
 /// A running scan, on one snapshot.
 pub struct ScanCursor {
     pub(crate) revision: LogIndex,
@@ -235,6 +252,24 @@ impl ScanCursor {
             self.next = self.read_next()?;
         }
         Ok(ScanAnswer { revision: self.revision, records, more: self.next.is_some() })
+    }
+
+    /// Adds the next keys to `count`, in place of a page. Open the scan with `keys_only`, and without a limit.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    #[doc(hidden)]
+    pub fn count(&mut self, mut count: KeyCount) -> Result<KeyCount, StateError> {
+        let mut work = 0;
+        while work < COUNTED_KEYS_MAX
+            && let Some(record) = self.next.take()
+        {
+            count.keys += 1;
+            count.expiring += u64::from(record.expires_at_ms.is_some());
+            work += 1 + std::mem::take(&mut self.discarded_bytes) / DISCARDED_BYTES_PER_KEY;
+            self.next = self.read_next()?;
+        }
+        Ok(KeyCount { revision: self.revision, is_done: self.next.is_none(), ..count })
     }
 
     /// Whether the last page was returned: the range or the scan's limit is exhausted.

@@ -211,19 +211,19 @@ impl ChangeLog {
     }
 
     /// Whether changes of keys that take this much memory can reach anybody. If not, the log would drop them at once.
-    /// `map` is theirs, unless listeners do without them.
-    pub(crate) fn has_use_for(&self, bytes: usize, map: Option<&MapName>) -> bool {
+    /// `maps` are theirs, unless listeners do without them.
+    pub(crate) fn has_use_for(&self, bytes: usize, maps: &[&MapName]) -> bool {
         let kept = self.lock();
         let mut listeners = kept.listeners.iter().filter_map(Weak::upgrade);
         bytes <= kept.bytes_max
-            || map.is_some_and(|map| listeners.any(|listener| listener.takes_keys(map, bytes)))
+            || listeners.any(|listener| maps.iter().any(|map| listener.takes_keys(map, bytes)))
     }
 
     /// Records that the changes of an entry are incomplete. Earlier watchers then receive all records again.
-    pub(crate) fn skip(&self, index: LogIndex, map: Option<&MapName>) {
+    pub(crate) fn skip(&self, index: LogIndex, maps: &[&MapName]) {
         let mut kept = self.lock();
         kept.complete_after = kept.complete_after.max(index);
-        if let Some(map) = map {
+        for map in maps {
             kept.listeners.iter().filter_map(Weak::upgrade).for_each(|listener| listener.skip_keys(map));
         }
     }

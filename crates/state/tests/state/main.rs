@@ -16,6 +16,7 @@ mod heads;
 mod large_writes;
 mod levels;
 mod map;
+mod map_txns;
 mod maps;
 mod members;
 mod model;

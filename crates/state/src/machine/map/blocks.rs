@@ -1,4 +1,5 @@
-//! Applies a [transaction of blocks](crate::PackedTxn), with only one block decoded at a time.
+//! Applies a [transaction of blocks](crate::PackedTxn), with only one block decoded at a time, and the parts of a
+//! transaction over several maps.
 
 use super::{AnswerSize, MapStep, WriteError};
 use crate::engine::Engine;
@@ -10,16 +11,60 @@ use crate::model::answer::{Answer, OperationResult, Refusal, TxnAnswer};
 use crate::model::map_name::DEFAULT_MAP;
 use crate::model::request::Operation;
 use crate::rows::overlay::Overlay;
+use crate::rows::whole_hash::Joiner;
 
 /// The results of the operations so far.
-struct Results {
+pub(crate) struct Results {
     count: u32,
     kept: Vec<OperationResult>,
     /// `None` if the transaction returns no results.
     size: Option<AnswerSize>,
+    /// That of the previous part, since its limit is for the whole entry.
+    joiner: Option<Joiner>,
+}
+
+impl Results {
+    pub(crate) fn new(answer_bytes_max: Option<u32>) -> Self {
+        let size = answer_bytes_max.map(|limit| AnswerSize { bytes: ANSWER_BASE_BYTES, limit: limit.into() });
+        Self { count: 0, kept: Vec::new(), size, joiner: None }
+    }
+
+    fn add(&mut self, result: OperationResult) -> Result<(), WriteError> {
+        self.count = self.count.saturating_add(1);
+        if let Some(size) = &mut self.size {
+            size.result(result.record())?;
+            self.kept.push(result);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn into_kept(self) -> Vec<OperationResult> {
+        self.kept
+    }
 }
 
 impl<E: Engine> MapStep<'_, '_, E> {
+    /// Runs the operations of a [part](crate::MapTxn). If one is refused, the caller must roll back.
+    pub(crate) fn operate_all(
+        &mut self,
+        operations: Vec<Operation>,
+        results: &mut Results,
+    ) -> Result<Result<(), Refusal>, StateError> {
+        self.joiner = results.joiner.take().unwrap_or_else(|| Joiner::new(self.level));
+        let done = operations.into_iter().try_for_each(|operation| {
+            match self.operate(operation, results.count)? {
+                result @ (OperationResult::Got(_) | OperationResult::Added(_)) => results.add(result),
+                _ => results.add(OperationResult::Done),
+            }
+        });
+        results.joiner = Some(std::mem::take(&mut self.joiner));
+        match done {
+            Ok(()) => Ok(Ok(())),
+            Err(WriteError::Refused(refusal)) => Ok(Err(refusal)),
+            Err(WriteError::Failed(error)) => Err(error),
+        }
+    }
+
     /// Applies the blocks that `next` returns. If a condition fails or an operation is refused, the map does not change.
     /// See [`crate::Commit::answer_bytes_max`].
     pub(crate) fn write_blocks<'r>(
@@ -28,8 +73,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
         mut next: impl FnMut(&mut Overlay<'_, E>) -> Result<Option<(Block, Option<EarlierRows<'r>>)>, StateError>,
     ) -> Result<Result<Answer, Refusal>, StateError> {
         let (before, revision) = (self.overlay.mark(), self.index);
-        let size = answer_bytes_max.map(|limit| AnswerSize { bytes: ANSWER_BASE_BYTES, limit: limit.into() });
-        let mut results = Results { count: 0, kept: Vec::new(), size };
+        let mut results = Results::new(answer_bytes_max);
         let answer = |succeeded, results| Ok(Answer::Txn(TxnAnswer { revision, succeeded, results }));
         while let Some((block, earlier)) = next(self.overlay)? {
             let result = match self.write_block(block, earlier, &mut results) {
@@ -74,18 +118,16 @@ impl<E: Engine> MapStep<'_, '_, E> {
                         self.tracker.note(self.name, operation.key(), self.index);
                     }
                     let result = self.operate(operation, results.count)?;
-                    results.count = results.count.saturating_add(1);
-                    if let Some(size) = &mut results.size {
-                        size.result(result.record())?;
-                        results.kept.push(result);
-                    }
+                    results.add(result)?;
                 }
             }
             Block::Before(deadline_ms) => return Ok(self.expiry.reached_ms() < deadline_ms),
             Block::Messages(messages) => {
                 messages.into_iter().for_each(|it| self.overlay.publish(&DEFAULT_MAP, it.key, it.value));
             }
-            Block::Write(_) => return Err(StateError::Inconsistent("a transaction contains a write").into()),
+            Block::Write(_) | Block::Maps(_) => {
+                return Err(StateError::Inconsistent("a transaction contains another write").into());
+            }
         }
         Ok(true)
     }

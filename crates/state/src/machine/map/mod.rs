@@ -9,6 +9,7 @@ use std::num::NonZeroU64;
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
+pub(super) use self::blocks::Results;
 use crate::engine::Engine;
 use crate::error::{EngineError, StateError};
 use crate::format::{DecodeError, Head, MapRow, table};
@@ -183,10 +184,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
     }
 
     fn txn(&mut self, txn: Txn, mut size: AnswerSize, is_awaited: bool) -> Result<Answer, WriteError> {
-        let mut succeeded = true;
-        for condition in &txn.conditions {
-            succeeded = succeeded && self.holds(condition)?;
-        }
+        let succeeded = self.all_hold(&txn.conditions)?;
         if is_awaited && !succeeded {
             return Err(WriteError::Refused(Refusal::ConditionsFail));
         }
@@ -220,6 +218,15 @@ impl<E: Engine> MapStep<'_, '_, E> {
             Operation::Elements(entry) => self.change_elements(entry).map(|()| OperationResult::Done)?,
             Operation::Rename(entry) => self.rename(entry).map(|()| OperationResult::Done)?,
         })
+    }
+
+    pub(crate) fn all_hold(&mut self, conditions: &[Condition]) -> Result<bool, StateError> {
+        for condition in conditions {
+            if !self.holds(condition)? {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn holds(&mut self, condition: &Condition) -> Result<bool, StateError> {
