@@ -159,6 +159,7 @@ impl<T> Turns<T> {
         }
         match (turn, own) {
             (Some(Turn { step: TurnStep::End, .. }), Some(own)) => self.end(own, now_ms, index),
+            (Some(Turn { id, step: TurnStep::End }), None) => self.withdraw(id),
             (Some(_), Some(own)) => self.running[own].heard_ms = now_ms,
             (Some(Turn { id, step: TurnStep::Begin(scope) }), None) => {
                 self.round.get_or_insert(Round::new(now_ms));
@@ -168,6 +169,19 @@ impl<T> Turns<T> {
             _ => {}
         }
         Ok(Admitted { ticket, body, holds_expiry })
+    }
+
+    /// Keeps a turn from beginning whose caller has left. It would hold writes until it has been silent for too long.
+    fn withdraw(&mut self, id: TurnId) {
+        for held in &mut self.held {
+            let bytes = held.body.size_bytes();
+            if let Body::Commit(commit) = &mut held.body
+                && commit.turn.take_if(|turn| turn.id == id).is_some()
+            {
+                self.held_bytes -= bytes - held.body.size_bytes();
+                self.has_news = true;
+            }
+        }
     }
 
     /// Makes the held writes overdue that would soon stop a session.

@@ -110,6 +110,17 @@ fn turns_on_the_same_keys_follow_each_other_and_pass_no_held_write() {
 }
 
 #[test]
+fn a_turn_that_ends_while_it_waits_never_begins() {
+    let mut leader = Leader::new();
+    leader.send("first", begin(1, keys("a")));
+    leader.send("second", begin(2, keys("a")));
+    leader.send("cancel", end(2));
+    leader.send("end", end(1));
+    leader.send("a", delete("a"));
+    assert_eq!((leader.log().as_str(), leader.turns.held_bytes()), ("first cancel* second* end* a", 0));
+}
+
+#[test]
 fn overlapping_turns_cannot_stop_expiry_for_ever() {
     let mut leader = Leader::new();
     leader.send("first", begin(1, keys("a")));
