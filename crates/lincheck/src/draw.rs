@@ -55,6 +55,7 @@ fn request_text(request: &Request) -> String {
                 list(entries.iter().map(|(key, value)| format!("{}={}", quoted(key), quoted(value))))
             )
         }
+        Request::DropMap { map } => format!("drop the map {map:?}"),
         Request::Delete { keys: deleted } => format!("delete {}", keys(deleted)),
         Request::Txn { conditions, then, otherwise } => {
             let conditions = list(conditions.iter().map(|condition| {
@@ -137,6 +138,7 @@ impl Row<'_> {
                     .map(|(key, found)| format!("{}={}", quoted(key), record_or_nothing(found.as_ref())));
                 format!("{} → {}", request_text(scan), list(found))
             }
+            (drop @ Request::DropMap { .. }, ..) => return request_text(drop),
             _ => request_text(&self.part.request) + &response_text(&self.part.outcome),
         };
         if self.part.request != self.original.request {

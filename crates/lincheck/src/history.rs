@@ -73,6 +73,11 @@ pub enum Request {
         /// The maximum number of records, or 0 for no limit.
         limit: usize,
     },
+    /// Removes all keys of a map atomically; see [`crate::key_in`]. Its response is [`Response::Put`].
+    DropMap {
+        /// The name of the map.
+        map: String,
+    },
 }
 
 /// A condition on a key.
@@ -133,7 +138,7 @@ pub enum Response {
         /// The records of the keys, in the order of the request.
         records: Vec<Option<Record>>,
     },
-    /// The response to [`Request::Put`].
+    /// The response to [`Request::Put`], or to a removal whose number of keys is not known.
     Put {
         /// The index of the log entry.
         revision: u64,
@@ -231,7 +236,7 @@ pub(crate) fn validate_one(operation: usize, op: &Operation) -> Result<(), Malfo
     }
     match (&op.request, response) {
         (Request::Get { .. }, Response::Got { .. })
-        | (Request::Put { .. }, Response::Put { .. })
+        | (Request::Put { .. } | Request::Delete { .. } | Request::DropMap { .. }, Response::Put { .. })
         | (Request::Delete { .. }, Response::Deleted { .. })
         | (Request::Txn { .. }, Response::Txn { .. })
         | (Request::Scan { .. }, Response::Scanned { .. }) => Ok(()),

@@ -40,12 +40,16 @@
 //! `expected` of a condition is `{"exists": true}`, `{"revision": 4}` or `{"value": "tom"}`. The response to a delete is
 //! `{"deleted": {"revision": 8, "existed": 1}}`. The response to a transaction has a result for each step that ran: the
 //! record that a get returned, or the previous record of a put or delete.
+//!
+//! In a history of several maps, each key begins with the name of its map and a slash, so one request can use several
+//! maps. `{"drop_map": {"map": "carts"}}` removes all keys of one.
 
 mod draw;
 mod finding;
 mod history;
 mod json;
 mod json_bytes;
+mod maps;
 mod minimise;
 mod model;
 mod program;
@@ -62,15 +66,17 @@ pub use self::history::{
     Condition, Expected, Key, Malformed, Operation, Outcome, Record, Request, Response, Step, Value, validate,
 };
 pub use self::json::{ReadError, read_history, write_history};
+pub use self::maps::key_in;
 pub use self::verdict::{Coverage, Options, Undecided, Verdict, Violation};
 
 /// Checks whether a history is linearizable.
 pub fn check(history: &[Operation], options: &Options) -> Verdict {
+    let (original, history) = (history, &*maps::without_drops(history));
     let program = match Program::new(history) {
         Ok(program) => program,
         Err(Problem::Malformed(malformed)) => return Verdict::Undecided(malformed.into()),
         Err(Problem::Impossible { source, reason }) => {
-            let row = Row { part: &history[source], original: &history[source], source };
+            let row = Row { part: &history[source], original: &original[source], source };
             return Verdict::NotLinearizable(Violation {
                 reason: format!("no map gives such a response: {reason}"),
                 operations: vec![source],
@@ -83,19 +89,24 @@ pub fn check(history: &[Operation], options: &Options) -> Verdict {
             Verdict::Linearizable(Coverage { operations: program.ops.len(), left_out: program.left_out })
         }
         Finding::NotLinearizable(found) => {
-            Verdict::NotLinearizable(violation(history, &program, found, options))
+            Verdict::NotLinearizable(violation([original, history], &program, found, options))
         }
         Finding::Undecided(reason) => Verdict::Undecided(Undecided::Limit(reason)),
     }
 }
 
 /// Reduces the history to a few operations that contradict each other, and draws them.
-fn violation(history: &[Operation], program: &Program, found: Contradiction, options: &Options) -> Violation {
+fn violation(
+    [original, history]: [&[Operation]; 2],
+    program: &Program,
+    found: Contradiction,
+    options: &Options,
+) -> Violation {
     let budget = Budget::new(options.minimise_steps_max);
     let Smallest { parts, reason } = minimise(history, program, found, budget);
     let rows = parts.iter().map(|part| Row {
         part: &part.operation,
-        original: &history[part.source],
+        original: &original[part.source],
         source: part.source,
     });
     let drawing = time_line(&rows.collect::<Vec<_>>());

@@ -239,7 +239,7 @@ fn size(operation: &Operation) -> usize {
         Request::Get { keys } | Request::Delete { keys } => keys.len(),
         Request::Put { entries } => entries.len(),
         Request::Txn { conditions, then, otherwise } => conditions.len() + then.len() + otherwise.len(),
-        Request::Scan { .. } => 2,
+        Request::Scan { .. } | Request::DropMap { .. } => 2,
     };
     let response = match &operation.outcome {
         Outcome::Done(Response::Scanned { records, .. }) => records.len(),
@@ -371,6 +371,7 @@ impl<'a> Builder<'a> {
                     }
                 }
             }
+            Request::DropMap { .. } => unreachable!("drops were replaced by deletes"),
             Request::Scan { start, end, limit } => {
                 let Some(Response::Scanned { records, .. }) = response else { return Ok(()) };
                 scan_in_order(start, end, *limit, records)?;
@@ -469,7 +470,7 @@ fn put_or_delete(value: Option<ValueId>) -> Action {
 fn writes(request: &Request) -> bool {
     match request {
         Request::Get { .. } | Request::Scan { .. } => false,
-        Request::Put { .. } | Request::Delete { .. } => true,
+        Request::Put { .. } | Request::Delete { .. } | Request::DropMap { .. } => true,
         Request::Txn { then, otherwise, .. } => {
             then.iter().chain(otherwise).any(|step| !matches!(step, RequestStep::Get(_)))
         }

@@ -5,6 +5,7 @@
 
 mod draw;
 mod history;
+mod several_maps;
 mod versioned;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,7 +16,7 @@ use raftmap_raft::{Ctx, LogIndex, NodeId, Outcome as Certainty};
 use raftmap_replica::{Failure, Reason, RequestKind};
 use raftmap_state::{Answer, Get, MapName, Refusal, Scan, SessionId, SessionTag};
 
-use self::history::response_of;
+use self::history::{response_of, response_over_maps};
 use crate::locks::{self, Locks};
 use crate::oracle::{Checked, broken};
 use crate::plan::{Environment, Spread};
@@ -51,6 +52,7 @@ pub(crate) struct Attempt {
 #[derive(Clone, Debug)]
 pub(crate) enum ReadRequest {
     Get(Get),
+    FromMaps(Vec<(MapName, Get)>),
     Scan(Scan),
     /// Reads of the versioned map, which are drawn from this seed and the state that they find.
     Versioned {
@@ -96,6 +98,9 @@ pub(crate) struct Clients {
     /// The revision of the versioned map in the last response.
     versioned_revision: i64,
     pub(crate) locks: Locks,
+    /// Whether some recorded requests are over several maps.
+    pub(crate) uses_several_maps: bool,
+    commits_over_maps: u64,
     /// Whether clients finish, and start no new requests.
     closing: bool,
 }
@@ -204,6 +209,8 @@ impl Clients {
             next_ctx: 1,
             versioned_revision: 1,
             locks: Locks::default(),
+            uses_several_maps: false,
+            commits_over_maps: 0,
             closing: false,
         }
     }
@@ -242,6 +249,9 @@ impl Clients {
             };
             *counts.entry(outcome).or_default() += 1;
         }
+        counts.extend(
+            (self.commits_over_maps > 0).then_some(("done over several maps", self.commits_over_maps)),
+        );
         counts
     }
 
@@ -349,13 +359,16 @@ impl Clients {
         number: Option<(SessionId, u64)>,
     ) -> RequestKind {
         let mut kind = kind.clone();
-        if let (RequestKind::Write(write) | RequestKind::Await { write, .. }, Some((session_id, sequence))) =
-            (&mut kind, number)
-        {
+        let session = match &mut kind {
+            RequestKind::Write(write) | RequestKind::Await { write, .. } => Some(&mut write.session),
+            RequestKind::Commit(commit, _) => Some(&mut commit.session),
+            _ => None,
+        };
+        if let (Some(session), Some((session_id, sequence))) = (session, number) {
             let own = &self.sessions[id / CLIENTS_PER_SESSION];
             let unfinished = own.unfinished.first().filter(|_| own.id == Some(session_id));
             let acknowledged_below = unfinished.map_or(sequence, |first| sequence.min(*first));
-            write.session = Some(SessionTag { session_id, sequence, acknowledged_below });
+            *session = Some(SessionTag { session_id, sequence, acknowledged_below });
         }
         kind
     }
@@ -400,7 +413,13 @@ impl Clients {
         let failed_outcome = if recorded.may_be_applied { Outcome::Unknown } else { Outcome::NotApplied };
         match &reply {
             Reply::Answer(response) => {
-                let response = response_of(response);
+                let response = match (&recorded.kind, response) {
+                    (RequestKind::Commit(..), Answer::Txn(txn)) => {
+                        self.commits_over_maps += u64::from(txn.succeeded);
+                        response_over_maps(txn)
+                    }
+                    _ => response_of(response),
+                };
                 self.clients[id].seen = self.clients[id].seen.max(LogIndex(response.revision()));
                 return self.finish(id, Outcome::Done(response), now);
             }
@@ -469,5 +488,5 @@ impl Clients {
 }
 
 fn is_write(kind: &RequestKind) -> bool {
-    matches!(kind, RequestKind::Write(_) | RequestKind::Await { .. })
+    matches!(kind, RequestKind::Write(_) | RequestKind::Await { .. } | RequestKind::Commit(..))
 }

@@ -82,7 +82,7 @@ impl LargeWrites {
                 }
                 stage.parts.insert(part.nth);
             }
-            Body::Commit(commit) if commit.session.is_some() => {
+            Body::Commit(commit) if commit.session.is_some() && !commit.is_of_maps => {
                 self.check_commit(&commit, entry.index, result)?
             }
             // The only other write to this map drops it.

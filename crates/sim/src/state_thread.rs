@@ -4,6 +4,7 @@ use fastrand::Rng;
 use raftmap_lincheck::Response;
 use raftmap_raft::{Entry, NodeId};
 use raftmap_replica::Event;
+use raftmap_state::GetAnswer;
 use raftmap_state::Outcome;
 
 use crate::clients::{Attempt, RESPONSE_BYTES_MAX, ReadRequest, Reply, recorded_record};
@@ -124,10 +125,11 @@ impl World {
             }
             Some(ReadRequest::Get(get)) => {
                 let view = running.state.open_view().map_err(|error| failed(&error))?;
-                let response = view.get_in(map, get, RESPONSE_BYTES_MAX).map_err(|error| failed(&error))?;
-                let records =
-                    response.records.iter().map(|record| record.as_ref().map(recorded_record)).collect();
-                Response::Got { revision: response.revision.0, records }
+                got(&view.get_in(map, get, RESPONSE_BYTES_MAX).map_err(|error| failed(&error))?)
+            }
+            Some(ReadRequest::FromMaps(gets)) => {
+                let view = running.state.open_view().map_err(|error| failed(&error))?;
+                got(&view.get_from_maps(gets, RESPONSE_BYTES_MAX).map_err(|error| failed(&error))?)
             }
             Some(ReadRequest::Scan(scan)) => {
                 let mut cursor = running.state.scan_map(map, scan).map_err(|error| failed(&error))?;
@@ -142,4 +144,9 @@ impl World {
         self.reply_to_read(id, attempt.ctx, response);
         Ok(())
     }
+}
+
+fn got(answer: &GetAnswer) -> Response {
+    let records = answer.records.iter().map(|record| record.as_ref().map(recorded_record)).collect();
+    Response::Got { revision: answer.revision.0, records }
 }

@@ -121,7 +121,8 @@ impl World {
         // Each part has its own random numbers, so that skipping a fault does not change the requests of clients.
         let mut seeds = Rng::with_seed(plan.seed ^ 0x5EED);
         let mut rng = seeds.fork();
-        let clients = Clients::new(&plan.environment, plan.nodes, seeds.fork());
+        let mut clients = Clients::new(&plan.environment, plan.nodes, seeds.fork());
+        clients.uses_several_maps = plan.seed % 3 == 1;
         let ids = || (1..=plan.nodes).map(NodeId);
         let servers = ids().map(|id| (id, Server::new(id, &plan, &mut rng))).collect();
         Self {

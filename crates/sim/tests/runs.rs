@@ -36,6 +36,7 @@ fn many_seeds_keep_all_guarantees() {
                 .versioned
                 .into_iter()
                 .chain(outcome.repairs)
+                .chain(outcome.calls)
                 .filter(|(_, count)| *count > 0)
                 .map(|(case, _)| case),
         );
@@ -49,6 +50,7 @@ fn many_seeds_keep_all_guarantees() {
         "entries during a bulk deletion",
         "large writes",
         "turns",
+        "done over several maps",
         "keys that a leader finds unwritten",
         "keys that a leader cannot confirm",
         "twins that exit",

@@ -229,6 +229,7 @@ async fn try_send(client: &Client, request: &Request) -> Result<Response, Error>
             let results = response.results.into_iter().map(seen_record).collect();
             Response::Txn { revision: response.revision, succeeded: response.succeeded, results }
         }
+        Request::DropMap { map } => Response::Put { revision: client.map(map).clear().await?.revision },
         Request::Scan { start, end, .. } => {
             let mut pages = client.scan().start(start).end(end).await?;
             let (mut revision, mut records) = (0, Vec::new());

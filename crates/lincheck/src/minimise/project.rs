@@ -65,7 +65,7 @@ fn project_put_or_delete(request: &Request, keys: &Keys<'_>) -> Option<Request> 
             let removed: Vec<Key> = removed.iter().filter(|key| keys.contains(key)).cloned().collect();
             (!removed.is_empty()).then_some(Request::Delete { keys: removed })
         }
-        Request::Get { .. } | Request::Txn { .. } | Request::Scan { .. } => None,
+        Request::Get { .. } | Request::Txn { .. } | Request::Scan { .. } | Request::DropMap { .. } => None,
     }
 }
 

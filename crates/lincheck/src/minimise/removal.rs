@@ -88,7 +88,7 @@ fn branches(part: &Part) -> Vec<Branch<'_>> {
 
 fn effects(part: &Part) -> Vec<Effect<'_>> {
     match &part.operation.request {
-        Request::Get { .. } | Request::Scan { .. } => Vec::new(),
+        Request::Get { .. } | Request::Scan { .. } | Request::DropMap { .. } => Vec::new(),
         Request::Put { entries } => entries.iter().map(|(key, value)| Effect::Put(key, value)).collect(),
         Request::Delete { keys } => keys.iter().map(Effect::Delete).collect(),
         Request::Txn { .. } => {

@@ -202,6 +202,7 @@ impl Executor {
                 };
                 Response::Txn { revision, succeeded, results: steps.iter().map(run).collect() }
             }
+            Request::DropMap { .. } => unreachable!("no drop is generated"),
             Request::Scan { start, end, limit } => {
                 let inside = map.iter().filter(|(key, _)| *key >= start && (end.is_empty() || *key < end));
                 let limit = if *limit == 0 { usize::MAX } else { *limit };

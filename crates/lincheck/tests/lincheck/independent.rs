@@ -123,6 +123,7 @@ impl Search {
                 let records = keys.iter().map(|key| map.get(key).cloned()).collect();
                 Response::Got { revision, records }
             }
+            Request::DropMap { .. } => unreachable!("no drop is generated"),
             Request::Scan { start, end, limit } => {
                 let inside = map.iter().filter(|(key, _)| *key >= start && (end.is_empty() || *key < end));
                 let limit = if *limit == 0 { usize::MAX } else { *limit };

@@ -6,6 +6,7 @@ mod build;
 mod generate;
 mod independent;
 
+mod maps;
 mod program;
 mod property;
 mod speed;

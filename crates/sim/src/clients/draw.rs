@@ -45,7 +45,9 @@ impl Clients {
             return Call::Lock(step, self.maybe_await(MapName::default(), request));
         }
         let history_index = self.history.len();
-        let (request, kind, read) = if !self.closing && self.rng.u32(..100) < self.environment.reads {
+        let (request, kind, read) = if self.uses_several_maps && !self.closing && self.rng.bool() {
+            self.draw_over_maps(history_index)
+        } else if !self.closing && self.rng.u32(..100) < self.environment.reads {
             self.draw_read(id)
         } else {
             let (request, write) = self.draw_write(history_index);
@@ -89,7 +91,7 @@ impl Clients {
         keys.into_iter().collect()
     }
 
-    fn value(&mut self, history_index: usize, nth: usize) -> Bytes {
+    pub(super) fn value(&mut self, history_index: usize, nth: usize) -> Bytes {
         let mut value = format!("v{history_index}.{nth}").into_bytes();
         if self.rng.u32(..20) == 0 {
             value.resize(self.rng.usize(100..6_000).max(value.len()), b'.');
