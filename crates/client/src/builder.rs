@@ -1,5 +1,7 @@
 //! The builder of a network client.
 
+use std::io;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +12,7 @@ use crate::client::Client;
 use crate::error::{AccessRefusal, Cause, SetupError, SetupFailure};
 use crate::network::{Cluster, Config, Endpoint};
 use crate::retry::Failed;
-use crate::security::Security;
+use crate::security::{Reload, Secured, Security, Tls};
 use crate::servers::Servers;
 use crate::timeouts::{DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_IDLE_TIMEOUT, DEFAULT_TIMEOUT, Timeouts};
 use crate::validity;
@@ -36,6 +38,7 @@ impl Client {
         Builder {
             endpoints: endpoints.into_iter().map(Into::into).collect(),
             security: security.into(),
+            reload: None,
             timeout: DEFAULT_TIMEOUT,
             attempt_timeout: DEFAULT_ATTEMPT_TIMEOUT,
             discover: true,
@@ -49,6 +52,7 @@ impl Client {
 pub struct Builder {
     endpoints: Vec<String>,
     security: Security,
+    reload: Option<Reload>,
     timeout: Duration,
     attempt_timeout: Duration,
     discover: bool,
@@ -87,6 +91,15 @@ impl Builder {
         self
     }
 
+    /// Sets a function that reads the certificates and the token again, for each new connection and after a server has
+    /// refused them. So the client keeps working when its files are renewed. If the function fails, the last valid
+    /// ones are used. [`Client::from_env`] does this for its files.
+    #[must_use]
+    pub fn reload_tls(mut self, read: impl Fn() -> io::Result<Tls> + Send + Sync + 'static) -> Self {
+        self.reload = Some(Arc::new(AssertUnwindSafe(Box::new(read))));
+        self
+    }
+
     /// Connects, and returns once a server has responded. Retries until the call timeout has passed.
     ///
     /// # Errors
@@ -105,7 +118,14 @@ impl Builder {
             let is_secured = matches!(self.security, Security::Tls(_));
             let seeds = Endpoint::parse_all(&self.endpoints, is_secured)?;
             let Self { discover, idle_timeout, .. } = self;
-            let config = Config { seeds, secured: self.security.secured()?, discover, idle_timeout };
+            if !is_secured && self.reload.is_some() {
+                return Err(
+                    SetupError::Tls("reload_tls cannot be used with Security::Insecure".to_owned()).into()
+                );
+            }
+            let secured =
+                self.security.credentials()?.map(|first| Arc::new(Secured::new(first, self.reload)));
+            let config = Config { seeds, secured, discover, idle_timeout };
             let timeouts = Timeouts::new(self.timeout, self.attempt_timeout);
             let cluster = Arc::new(Cluster::new(config));
             reach(&cluster, timeouts.call).await.map_err(|(reason, refusal)| SetupFailure {

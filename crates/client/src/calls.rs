@@ -5,19 +5,21 @@
 use std::sync::Arc;
 use std::time::Instant as StdInstant;
 
+use buffa::{Message, MessageField};
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
     self, AddMemberRequest, BackupRequest, BackupResponse, ChangeEtcdRequest, ChangeEtcdResponse,
-    CommitRequest, ImportEtcdRequest, MapsRequest, MapsResponse, MembersRequest, MembersResponse,
-    OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest, ScanRequest, ScanResponse, StatusRequest,
-    StatusResponse, SummaryRequest, SummaryResponse, WatchRequest, WatchResponse,
+    CommitRequest, CountRequest, CountResponse, ImportEtcdRequest, MapsRequest, MapsResponse, MembersRequest,
+    MembersResponse, MultiCommitRequest, MultiCommitResponse, MultiGetRequest, MultiGetResponse,
+    OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest, ScanRequest, ScanResponse, SessionTag,
+    StatusRequest, StatusResponse, SummaryRequest, SummaryResponse, WatchRequest, WatchResponse,
 };
 use tokio::time::Instant;
 
 use crate::local_service::{LocalAnswer, LocalMessages, LocalService, unsupported};
 use crate::message_stream::MessageStream;
-use crate::network::{Home, Link};
+use crate::network::{Home, Link, Progress, request_bytes};
 use crate::retry::Failed;
 
 /// A request with one response.
@@ -40,6 +42,17 @@ pub(crate) trait Call: Sync {
         service: &'a dyn LocalService,
         deadline: StdInstant,
     ) -> LocalAnswer<'a, Self::Response>;
+}
+
+/// A call that a session applies once.
+pub(crate) trait Write: Call + Send {
+    fn set_session(&mut self, tag: SessionTag);
+
+    /// About its size.
+    fn bytes(&self) -> usize;
+
+    /// Makes further attempts return at once, even if their conditions do not hold.
+    fn stop_waiting(&mut self) {}
 }
 
 /// A request whose response is a stream of messages. It changes nothing.
@@ -81,6 +94,83 @@ impl Call for Request {
         deadline: StdInstant,
     ) -> LocalAnswer<'a, Response> {
         service.ask(self.clone(), deadline)
+    }
+}
+
+impl Write for Request {
+    fn set_session(&mut self, tag: SessionTag) {
+        let session = match self {
+            Self::Put(put) => &mut put.session,
+            Self::Delete(delete) => &mut delete.session,
+            Self::Txn(txn) => &mut txn.session,
+            Self::DropMap(drop_map) => &mut drop_map.session,
+            Self::Get(_) => unreachable!("a get is not written"),
+        };
+        *session = MessageField::some(tag);
+    }
+
+    fn bytes(&self) -> usize {
+        request_bytes(self)
+    }
+
+    fn stop_waiting(&mut self) {
+        if let Self::Txn(txn) = self {
+            txn.wait_ms = 0;
+        }
+    }
+}
+
+/// `Transactions/Get`, or `Hold` if it `holds`.
+pub(crate) struct MultiGet {
+    pub(crate) request: MultiGetRequest,
+    pub(crate) holds: bool,
+}
+
+impl Call for MultiGet {
+    type Response = MultiGetResponse;
+
+    /// The turn of a failed attempt ends by itself.
+    const FAILURE_IS_HARMLESS: bool = true;
+
+    async fn over_network(&self, link: &Link, until: Instant) -> Result<MultiGetResponse, Failed> {
+        let method = if self.holds { v1::TRANSACTIONS_HOLD_SPEC } else { v1::TRANSACTIONS_GET_SPEC };
+        link.unary(method, &self.request, until).await.map_err(Failed::of_read)
+    }
+
+    fn in_process<'a>(
+        &self,
+        service: &'a dyn LocalService,
+        deadline: StdInstant,
+    ) -> LocalAnswer<'a, MultiGetResponse> {
+        service.get_from_maps(self.request.clone(), self.holds, deadline)
+    }
+}
+
+impl Call for MultiCommitRequest {
+    type Response = MultiCommitResponse;
+
+    const FAILURE_IS_HARMLESS: bool = false;
+
+    async fn over_network(&self, link: &Link, until: Instant) -> Result<MultiCommitResponse, Failed> {
+        link.unary(v1::TRANSACTIONS_COMMIT_SPEC, self, until).await
+    }
+
+    fn in_process<'a>(
+        &self,
+        service: &'a dyn LocalService,
+        deadline: StdInstant,
+    ) -> LocalAnswer<'a, MultiCommitResponse> {
+        service.commit_to_maps(self.clone(), deadline)
+    }
+}
+
+impl Write for MultiCommitRequest {
+    fn set_session(&mut self, tag: SessionTag) {
+        self.session = MessageField::some(tag);
+    }
+
+    fn bytes(&self) -> usize {
+        self.encoded_len() as usize
     }
 }
 
@@ -258,6 +348,45 @@ impl StreamingCall for ScanRequest {
         deadline: StdInstant,
     ) -> LocalAnswer<'a, LocalMessages<ScanResponse>> {
         service.scan(self.clone(), deadline)
+    }
+}
+
+/// A scan whose pages follow its reader.
+pub(crate) struct Read<'a> {
+    pub(crate) scan: &'a ScanRequest,
+    pub(crate) first_page_bytes: u32,
+    pub(crate) progress: &'a Progress,
+}
+
+impl StreamingCall for Read<'_> {
+    type Message = ScanResponse;
+
+    async fn over_network(&self, link: &Link) -> Result<MessageStream<ScanResponse>, Failed> {
+        link.read(self.scan, self.first_page_bytes, self.progress.clone()).await
+    }
+
+    fn in_process<'a>(
+        &self,
+        service: &'a dyn LocalService,
+        deadline: StdInstant,
+    ) -> LocalAnswer<'a, LocalMessages<ScanResponse>> {
+        service.read(self.scan.clone(), self.first_page_bytes, deadline)
+    }
+}
+
+impl StreamingCall for CountRequest {
+    type Message = CountResponse;
+
+    async fn over_network(&self, link: &Link) -> Result<MessageStream<CountResponse>, Failed> {
+        link.messages(link.channel().await?, v1::RANGES_COUNT_SPEC, self).await
+    }
+
+    fn in_process<'a>(
+        &self,
+        service: &'a dyn LocalService,
+        deadline: StdInstant,
+    ) -> LocalAnswer<'a, LocalMessages<CountResponse>> {
+        service.count(self.clone(), deadline)
     }
 }
 

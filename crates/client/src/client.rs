@@ -3,22 +3,24 @@
 //! A call makes one or more attempts, each at one server. Writes belong to a session, so that a retry is applied once.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use buffa::MessageField;
+use raftmap_proto::v1::OpenSessionRequest;
+use raftmap_proto::v1::failure::Code;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
-use raftmap_proto::v1::{OpenSessionRequest, SessionTag};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::Instant;
 
-use crate::calls::{Call, StreamingCall};
+use crate::calls::{Call, StreamingCall, Write};
 use crate::contended::Contended;
 use crate::error::Error;
 use crate::local::Local;
 use crate::local_service::LocalService;
 use crate::messages::Messages;
-use crate::network::{Home, READS_MAX, Target, request_bytes};
+use crate::network::{Home, READS_MAX, Target};
+use crate::passengers::Passengers;
 use crate::retry::{Failed, History, Next};
 use crate::servers::{Server, Servers};
 use crate::session::{Sequence, SessionSlot, WaitingSessions};
@@ -46,6 +48,7 @@ struct Inner {
     waiting: WaitingSessions,
     contended: Contended,
     turns: Turns,
+    passengers: Passengers,
     write_limit: WriteLimit,
 }
 
@@ -59,8 +62,8 @@ impl Client {
     pub(crate) fn new(servers: Servers, timeouts: Timeouts) -> Self {
         let (sessions, waiting, write_limit) =
             (SessionSlot::default(), WaitingSessions::default(), WriteLimit::default());
-        let (contended, turns) = (Contended::default(), Turns::default());
-        let inner = Inner { servers, timeouts, sessions, waiting, contended, turns, write_limit };
+        let (contended, turns, passengers) = (Contended::default(), Turns::default(), Passengers::default());
+        let inner = Inner { servers, timeouts, sessions, waiting, contended, turns, passengers, write_limit };
         Self { inner: Arc::new(inner), map: Arc::default(), pin: None }
     }
 
@@ -114,6 +117,14 @@ impl Client {
         &self.inner.turns
     }
 
+    pub(crate) fn passengers(&self) -> &Passengers {
+        &self.inner.passengers
+    }
+
+    pub(crate) fn shares_connections_with(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.inner, &other.inner)
+    }
+
     pub(crate) fn servers(&self) -> &Servers {
         &self.inner.servers
     }
@@ -139,7 +150,25 @@ impl Client {
         request: C,
         bytes: usize,
     ) -> Result<C::Response, Error> {
-        let mut attempts = self.attempts(Some(self.timeouts(None).call + sending_time(bytes)));
+        self.repeat(request, bytes, self.timeouts(None).call + sending_time(bytes)).await
+    }
+
+    /// Like [`Self::call`], with another timeout.
+    pub(crate) async fn call_within<C: Call>(
+        &self,
+        request: C,
+        timeout: Duration,
+    ) -> Result<C::Response, Error> {
+        self.repeat(request, 0, timeout).await
+    }
+
+    async fn repeat<C: Call>(
+        &self,
+        request: C,
+        bytes: usize,
+        timeout: Duration,
+    ) -> Result<C::Response, Error> {
+        let mut attempts = self.attempts(Some(timeout));
         loop {
             match attempts.call(&request, Target::Leader, bytes).await {
                 Ok(response) => return Ok(response),
@@ -200,8 +229,10 @@ impl Client {
             let sequence = sessions.sequence(|| async {
                 // Other calls wait for this session, so the pin of this one does not count.
                 let server = self.servers().pick(Target::Leader, attempts.deadline).await;
-                let opened = server.call(&request, attempts.attempt_deadline(0)).await;
-                opened.inspect_err(|failed| attempts.record_failure(&server, failed))
+                match server.call(&request, attempts.attempt_deadline(0)).await {
+                    Ok(opened) => Ok(opened),
+                    Err(failed) => Err(attempts.failed_at(&server, failed).await),
+                }
             });
             match tokio::time::timeout_at(attempts.deadline, sequence).await {
                 Ok(Ok(sequence)) => return Ok(sequence),
@@ -228,11 +259,11 @@ impl Client {
     }
 
     /// Sends a write within a session, so that it is applied once even if it is sent several times.
-    pub(crate) async fn write(
+    pub(crate) async fn write<W: Write>(
         &self,
-        request: &mut Request,
+        request: &mut W,
         timeout: Option<Duration>,
-    ) -> Result<Response, Error> {
+    ) -> Result<W::Response, Error> {
         self.write_in(&self.inner.sessions, request, self.timeouts(timeout)).await
     }
 
@@ -248,14 +279,14 @@ impl Client {
         self.write_in(&sessions, request, Timeouts::new(call + wait, attempt + wait)).await
     }
 
-    async fn write_in(
+    async fn write_in<W: Write>(
         &self,
         sessions: &SessionSlot<Failed>,
-        request: &mut Request,
+        request: &mut W,
         timeouts: Timeouts,
-    ) -> Result<Response, Error> {
+    ) -> Result<W::Response, Error> {
         let mut attempts = Attempts::new(self, timeouts);
-        let bytes = request_bytes(request);
+        let bytes = request.bytes();
         // The write waits for a permit before it takes a sequence number, so that it does not delay later writes.
         let _permit = match WriteLimit::applies_to(bytes) {
             true => Some(Box::pin(self.write_permit(bytes, &mut attempts)).await?),
@@ -267,7 +298,7 @@ impl Client {
                 None => Box::pin(self.sequence(sessions, &mut attempts)).await?,
             };
             loop {
-                set_session(request, sequence.tag());
+                request.set_session(sequence.tag());
                 let failed = match attempts.call(&*request, Target::Leader, bytes).await {
                     Ok(response) => return Ok(response),
                     Err(failed) => failed,
@@ -280,11 +311,9 @@ impl Client {
                 if next == Next::NewSession || (failed.was_held() && !attempts.history.maybe_applied()) {
                     break;
                 }
-                if let Request::Txn(txn) = request
-                    && failed.maybe_applied
-                {
+                if failed.maybe_applied {
                     // The client must learn the outcome of that attempt immediately, not after another wait.
-                    txn.wait_ms = 0;
+                    request.stop_waiting();
                 }
             }
         }
@@ -301,17 +330,6 @@ async fn read_permit<'a>(
     Ok(permit.expect("the semaphore is never closed"))
 }
 
-fn set_session(request: &mut Request, tag: SessionTag) {
-    let session = match request {
-        Request::Put(put) => &mut put.session,
-        Request::Delete(delete) => &mut delete.session,
-        Request::Txn(txn) => &mut txn.session,
-        Request::DropMap(drop_map) => &mut drop_map.session,
-        Request::Get(_) => unreachable!("a get is not written"),
-    };
-    *session = MessageField::some(tag);
-}
-
 /// A held write is not sent again with less time than this.
 const HELD_MARGIN: Duration = Duration::from_millis(500);
 
@@ -321,11 +339,13 @@ pub(crate) struct Attempts<'a> {
     timeouts: Timeouts,
     pub(crate) deadline: Instant,
     history: History,
+    was_refused: AtomicBool,
 }
 
 impl<'a> Attempts<'a> {
     fn new(client: &'a Client, timeouts: Timeouts) -> Self {
-        Self { client, timeouts, deadline: Instant::now() + timeouts.call, history: History::default() }
+        let deadline = Instant::now() + timeouts.call;
+        Self { client, timeouts, deadline, history: History::default(), was_refused: false.into() }
     }
 
     /// The deadline of an attempt that starts now and sends `bytes` bytes.
@@ -348,7 +368,21 @@ impl<'a> Attempts<'a> {
         let server = self.client.servers().pick(target, self.deadline).await;
         self.check_pin()?;
         let response = server.call(request, self.attempt_deadline(bytes)).await;
-        response.inspect_err(|failed| self.record_failure(&server, failed))
+        match response {
+            Ok(response) => Ok(response),
+            Err(failed) => Err(Box::pin(self.failed_at(&server, failed)).await),
+        }
+    }
+
+    /// A refused token or certificate is retried if its files have a newer one.
+    async fn failed_at(&self, server: &Server, failed: Failed) -> Failed {
+        if failed.cause.code == Some(Code::UNAUTHENTICATED)
+            && server.renew_credentials(!self.was_refused.swap(true, Ordering::Relaxed)).await
+        {
+            return Failed { next: Next::Again, ..failed };
+        }
+        self.record_failure(server, &failed);
+        failed
     }
 
     /// Makes one attempt to open a stream of messages, each of which may take up to `message_timeout`.
@@ -361,7 +395,10 @@ impl<'a> Attempts<'a> {
         let server = self.client.servers().pick(target, self.deadline).await;
         self.check_pin()?;
         let opened = Messages::open(server.clone(), request, self.attempt_deadline(0), message_timeout).await;
-        opened.inspect_err(|failed| self.record_failure(&server, failed))
+        match opened {
+            Ok(messages) => Ok(messages),
+            Err(failed) => Err(self.failed_at(&server, failed).await),
+        }
     }
 
     /// Updates what is known of the servers after a failed attempt. If the attempt only failed because the whole call

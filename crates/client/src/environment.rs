@@ -1,8 +1,10 @@
 //! A client from the environment variables that the command `raftmap` uses.
 
+use std::collections::HashMap;
 use std::env::{self, VarError};
+use std::ffi::OsStr;
 use std::fs::{self, File};
-use std::io::Read;
+use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -38,12 +40,35 @@ impl Client {
     /// | `RAFTMAP_TIMEOUT_MS` | the timeout of a call |
     /// | `RAFTMAP_MAP` | the map of the returned client |
     ///
+    /// The files are read again for each new connection.
+    ///
     /// # Errors
     /// If a variable is missing or invalid, or no server responds in time.
     pub async fn from_env() -> Result<Self, EnvError> {
+        // A copy, because the program may change its variables later, for another client.
+        let copy: HashMap<_, _> =
+            env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"RAFTMAP_")).collect();
+        let variables = Variables(move |name: &str| {
+            copy.get(OsStr::new(name))
+                .ok_or(VarError::NotPresent)?
+                .clone()
+                .into_string()
+                .map_err(VarError::NotUnicode)
+        });
         let Settings { endpoints, security, timeout, map } =
-            Variables(|name| env::var(name)).settings().map_err(EnvError::Variable)?;
-        Ok(Self::builder(endpoints, security).timeout(timeout).connect().await?.map(map))
+            variables.settings().map_err(EnvError::Variable)?;
+        // A pipe can be read only once.
+        let is_pipe = |name| variables.path(name).is_ok_and(|path| path.is_some_and(|path| !path.is_file()));
+        let has_files = matches!(security, Security::Tls(_))
+            && !["RAFTMAP_CA", "RAFTMAP_CERT", "RAFTMAP_KEY", "RAFTMAP_TOKEN_FILE"].into_iter().any(is_pipe);
+        let mut builder = Self::builder(endpoints, security).timeout(timeout);
+        if has_files {
+            builder = builder.reload_tls(move || match variables.security().map_err(io::Error::other)? {
+                Security::Tls(tls) => Ok(tls),
+                Security::Insecure => Err(io::Error::other("the variables name no files")),
+            });
+        }
+        Ok(builder.connect().await?.map(map))
     }
 }
 

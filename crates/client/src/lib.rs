@@ -50,7 +50,7 @@
 //! # Maps
 //!
 //! A cluster can have several maps. [`Client::map`] returns a client for one of them, which shares the connections and
-//! the session. A transaction concerns one map.
+//! the session. [`Client::transaction`] changes several maps at once.
 //!
 //! # Errors and retries
 //!
@@ -75,8 +75,6 @@
 //!
 //! If the timeout passes before a call is sent, it fails with [`Code::OVERLOADED`] and the limit. Make fewer calls at
 //! once, or set a longer timeout.
-//!
-//! Over the network, at most [`SCANS_MAX`] scans can be open. Opening another one fails.
 
 mod backup;
 mod builder;
@@ -86,6 +84,7 @@ mod client;
 mod clock;
 pub mod cluster;
 mod contended;
+mod count;
 mod entry;
 mod environment;
 mod error;
@@ -97,6 +96,7 @@ mod maps;
 mod message_stream;
 mod messages;
 mod network;
+mod passengers;
 mod read;
 mod retry;
 mod revert;
@@ -104,6 +104,7 @@ mod scan;
 mod security;
 mod servers;
 mod session;
+mod several_maps;
 mod timeouts;
 mod turns;
 mod txn;
@@ -119,6 +120,7 @@ pub use call::Running;
 pub use client::Client;
 #[doc(hidden)]
 pub use clock::Moment;
+pub use count::Count;
 pub use entry::Entry;
 pub use environment::EnvError;
 #[doc(hidden)]

@@ -8,8 +8,9 @@ use raftmap_proto::v1::failure::{Code, Outcome};
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    AddMemberRequest, BackupRequest, BackupResponse, Failure, ImportEtcdRequest, MapsRequest, MapsResponse,
-    MembersRequest, MembersResponse, OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest,
+    AddMemberRequest, BackupRequest, BackupResponse, CountRequest, CountResponse, Failure, ImportEtcdRequest,
+    MapsRequest, MapsResponse, MembersRequest, MembersResponse, MultiCommitRequest, MultiCommitResponse,
+    MultiGetRequest, MultiGetResponse, OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest,
     ScanRequest, ScanResponse, StatusRequest, StatusResponse, WatchRequest, WatchResponse,
 };
 
@@ -37,6 +38,48 @@ pub trait LocalService: Send + Sync + 'static {
 
     /// `Scan`. The deadline applies to the first page.
     fn scan(&self, request: ScanRequest, deadline: Instant) -> LocalAnswer<'_, LocalMessages<ScanResponse>>;
+
+    /// Like [`Self::scan`], with pages that grow from this size on. By default, it ignores the size.
+    #[doc(hidden)]
+    fn read(
+        &self,
+        request: ScanRequest,
+        _first_page_bytes: u32,
+        deadline: Instant,
+    ) -> LocalAnswer<'_, LocalMessages<ScanResponse>> {
+        self.scan(request, deadline)
+    }
+
+    /// `Ranges/Count`. The deadline applies to the first message. By default, returns [`Code::UNSUPPORTED`].
+    #[doc(hidden)]
+    fn count(
+        &self,
+        _request: CountRequest,
+        _deadline: Instant,
+    ) -> LocalAnswer<'_, LocalMessages<CountResponse>> {
+        unsupported("this server does not count keys")
+    }
+
+    /// `Transactions/Get`, or `Hold` if it `holds`. By default, returns [`Code::UNSUPPORTED`].
+    #[doc(hidden)]
+    fn get_from_maps(
+        &self,
+        _request: MultiGetRequest,
+        _holds: bool,
+        _deadline: Instant,
+    ) -> LocalAnswer<'_, MultiGetResponse> {
+        unsupported("this server has no transactions over several maps")
+    }
+
+    /// `Transactions/Commit`. By default, returns [`Code::UNSUPPORTED`].
+    #[doc(hidden)]
+    fn commit_to_maps(
+        &self,
+        _request: MultiCommitRequest,
+        _deadline: Instant,
+    ) -> LocalAnswer<'_, MultiCommitResponse> {
+        unsupported("this server has no transactions over several maps")
+    }
 
     /// `Watch`. The deadline applies to the first message. By default, returns [`Code::UNSUPPORTED`].
     fn watch(

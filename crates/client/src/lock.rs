@@ -334,9 +334,11 @@ impl Lock {
     /// # Errors
     /// If the servers could not be reached or rejected the request. Then the lock stays taken until its lease ends.
     pub async fn release(mut self) -> Result<(), Error> {
-        self.is_released = true;
         self.renewing.abort();
-        release(&self.held).await
+        let released = release(&self.held).await;
+        // Only now, so that a cancelled call still releases the lock.
+        self.is_released = true;
+        released
     }
 
     /// Lets the lock expire after `time`, even if this program exits before. It stays taken until then. Does nothing if

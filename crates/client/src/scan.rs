@@ -2,6 +2,7 @@
 
 use std::future::IntoFuture;
 use std::pin::Pin;
+use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -9,23 +10,25 @@ use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use raftmap_proto::v1::failure::Code;
 use raftmap_proto::v1::{ScanRequest, ScanResponse};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
 
 use crate::call::{Running, freshness_options, timeout_option};
+use crate::calls::Read;
 use crate::client::Client;
 use crate::entry::Entry;
 use crate::error::{Cause, Error};
 use crate::messages::Messages;
-use crate::network::SCANS_MAX;
+use crate::network::{PAGE_BYTES_MAX, Progress, SCANS_MAX, SMALL_PAGE_BYTES};
 use crate::read::Freshness;
-use crate::retry::Failed;
+use crate::retry::{Failed, Next};
 
 impl Client {
     /// Scans all entries in key order, or a part of them if [`Scan::prefix`], [`Scan::start`] or [`Scan::end`] are
     /// used. The scan is linearizable, unless [`Scan::stale`] is set.
     pub fn scan(&self) -> Scan<'_> {
         let request = ScanRequest { map: self.map_name().to_string(), ..ScanRequest::default() };
-        Scan { client: self, request, freshness: Freshness::default(), timeout: None }
+        let (freshness, first_page_bytes) = (Freshness::default(), PAGE_BYTES_MAX);
+        Scan { client: self, request, freshness, timeout: None, resumes: false, first_page_bytes }
     }
 }
 
@@ -37,14 +40,15 @@ pub(crate) fn end_of_prefix(prefix: &[u8]) -> Option<Bytes> {
     Some(end.freeze())
 }
 
-/// A scan that has not started. Await it to start it. This fails if no server returns a first page in time, or if
-/// [`SCANS_MAX`] scans are already open.
+/// A scan that has not started. Await it to start it. This fails if no server returns a first page in time.
 #[must_use = "a call runs once it is awaited"]
 pub struct Scan<'a> {
-    client: &'a Client,
-    request: ScanRequest,
-    freshness: Freshness,
-    timeout: Option<Duration>,
+    pub(crate) client: &'a Client,
+    pub(crate) request: ScanRequest,
+    pub(crate) freshness: Freshness,
+    pub(crate) timeout: Option<Duration>,
+    resumes: bool,
+    first_page_bytes: u32,
 }
 
 impl Scan<'_> {
@@ -96,28 +100,114 @@ impl Scan<'_> {
         self
     }
 
-    /// Like awaiting the scan, but waits within its timeout if too many are open.
-    pub(crate) async fn open_in_turn(self) -> Result<Pages, Error> {
-        let Some(scans) = self.client.servers().scans() else { return self.open_with(None).await };
-        let permit = tokio::time::timeout(self.client.timeouts(self.timeout).call, scans.acquire_owned());
-        let permit = permit.await.ok().and_then(Result::ok).ok_or_else(too_many_scans)?;
-        self.open_with(Some(permit)).await
+    /// If the server fails, continues after the last key at another one. The rest is then from a later revision. This
+    /// cannot be combined with [`Self::elements`].
+    pub fn resume(mut self) -> Self {
+        self.resumes = true;
+        self
     }
 
-    async fn open(self) -> Result<Pages, Error> {
-        let permit = self.client.servers().scans().map(Semaphore::try_acquire_owned).transpose();
-        self.open_with(permit.map_err(|_| too_many_scans())?).await
+    pub(crate) fn request(&self) -> ScanRequest {
+        let Freshness { consistency, min_revision } = self.freshness;
+        ScanRequest { consistency: consistency.into(), min_revision, ..self.request.clone() }
+    }
+
+    /// Begins with a small page. Not for callers of [`Pages::next_page`], who may expect a short range in one page.
+    pub(crate) fn for_single_entries(self) -> Self {
+        Self { first_page_bytes: SMALL_PAGE_BYTES, ..self }
+    }
+
+    /// Like awaiting the scan, but waits within its timeout if too many are open at older servers.
+    pub(crate) async fn open_in_turn(self) -> Result<Pages, Error> {
+        self.open(true).await
     }
 
     /// Opens the scan at a server and waits for the first page. Until that has arrived, the scan can still move to
     /// another server, because it is not yet bound to one server's snapshot.
-    async fn open_with(mut self, permit: Option<OwnedSemaphorePermit>) -> Result<Pages, Error> {
-        self.request.consistency = self.freshness.consistency.into();
-        self.request.min_revision = self.freshness.min_revision;
-        let page_timeout = self.client.timeouts(self.timeout).call;
-        let target = self.freshness.target();
-        let pages = self.client.open(&self.request, target, self.timeout, page_timeout).await?;
-        Ok(Pages { pages, state: State::Reading, _permit: permit })
+    async fn open(self, waits_for_permit: bool) -> Result<Pages, Error> {
+        if self.resumes && self.request.elements {
+            let reason = "a scan with elements cannot resume".to_owned();
+            return Err(Error::NotApplied(Box::new(Cause {
+                reason,
+                code: Some(Code::INVALID),
+                ..Cause::default()
+            })));
+        }
+        let mut opening = self.opening().await?;
+        let (request, progress, target) = (self.request(), Progress::default(), self.freshness.target());
+        let (page_timeout, mut attempts) =
+            (self.client.timeouts(self.timeout).call, self.client.attempts(self.timeout));
+        let read = Read { scan: &request, first_page_bytes: self.first_page_bytes, progress: &progress };
+        let (pages, permit) = loop {
+            match attempts.open(&read, target, page_timeout).await {
+                Ok(pages) => break (pages, None),
+                Err(failed) if failed.cause.code == Some(Code::UNSUPPORTED) => {
+                    drop(opening.take());
+                    let permit = self.permit(waits_for_permit).await?;
+                    break (self.client.open(&request, target, self.timeout, page_timeout).await?, permit);
+                }
+                Err(failed) => attempts.retry(&failed).await?,
+            };
+        };
+        drop(opening);
+        let Self { client, freshness, timeout, resumes, .. } = self;
+        let may_resume = !request.elements;
+        let rest = resumes.then(|| Box::new(Rest { client: client.pinned(), request, freshness, timeout }));
+        Ok(Pages { pages, progress, state: State::Reading, rest, may_resume, _permit: permit })
+    }
+
+    /// Waits behind the client's other scans that have no page yet, and its counts.
+    pub(crate) async fn opening(&self) -> Result<Option<SemaphorePermit<'_>>, Error> {
+        let Some(openings) = self.client.servers().openings() else { return Ok(None) };
+        let permit = tokio::time::timeout(self.client.timeouts(self.timeout).call, openings.acquire()).await;
+        permit.map(Result::ok).map_err(|_| {
+            let reason =
+                "this call has waited for its whole timeout behind other scans and counts of this client";
+            let cause = Cause { reason: reason.to_owned(), code: Some(Code::OVERLOADED), ..Cause::default() };
+            Error::NotApplied(Box::new(cause))
+        })
+    }
+
+    /// An older server sends pages that nobody has asked for, which take room in the connection's window.
+    async fn permit(&self, waits: bool) -> Result<Option<OwnedSemaphorePermit>, Error> {
+        let Some(scans) = self.client.servers().scans() else { return Ok(None) };
+        let permit = match waits {
+            true => {
+                let timeout = self.client.timeouts(self.timeout).call;
+                tokio::time::timeout(timeout, scans.acquire_owned()).await.ok().and_then(Result::ok)
+            }
+            false => scans.try_acquire_owned().ok(),
+        };
+        permit.ok_or_else(too_many_scans).map(Some)
+    }
+}
+
+/// What is left of a scan that resumes.
+struct Rest {
+    client: Client,
+    request: ScanRequest,
+    freshness: Freshness,
+    timeout: Option<Duration>,
+}
+
+impl Rest {
+    fn skip(&mut self, page: &ScanResponse) {
+        self.freshness.min_revision = page.revision;
+        let Some(last) = page.entries.last() else { return };
+        match self.request.reverse {
+            true => self.request.end = Bytes::copy_from_slice(&last.key),
+            false => self.request.start = [&last.key[..], &[0]].concat().into(),
+        }
+        // The page that exhausts a limit is the last one, so 0 still means that there is none.
+        self.request.limit =
+            self.request.limit.saturating_sub(u32::try_from(page.entries.len()).unwrap_or(u32::MAX));
+    }
+
+    fn open(self) -> Running<'static, Pages> {
+        let Self { client, request, freshness, timeout } = self;
+        Box::pin(async move {
+            Scan { request, freshness, timeout, resumes: true, ..client.scan() }.open(true).await
+        })
     }
 }
 
@@ -126,7 +216,7 @@ impl<'a> IntoFuture for Scan<'a> {
     type IntoFuture = Running<'a, Pages>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.open())
+        Box::pin(self.open(false))
     }
 }
 
@@ -151,8 +241,7 @@ pub struct Page {
 }
 
 /// A running scan. Read its pages with [`Self::next_page`] or as a [`Stream`], or its entries with [`Self::entries`].
-/// Until it is dropped, it counts towards [`SCANS_MAX`] and keeps a snapshot open on its server, so read it without
-/// long pauses.
+/// It keeps a snapshot open on its server until it is dropped, or for an hour after its last page or entry was taken.
 ///
 /// ```no_run
 /// # async fn example(client: raftmap_client::Client) -> Result<(), raftmap_client::Error> {
@@ -166,13 +255,20 @@ pub struct Page {
 /// ```
 pub struct Pages {
     pages: Messages<ScanResponse>,
+    progress: Progress,
     state: State,
+    rest: Option<Box<Rest>>,
+    may_resume: bool,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 enum State {
     Reading,
-    Done { more: bool },
+    /// The mutex is never locked. It makes this type `Sync`.
+    Resuming(Mutex<Running<'static, Pages>>),
+    Done {
+        more: bool,
+    },
     Failed(Error),
 }
 
@@ -181,8 +277,8 @@ impl Pages {
     ///
     /// # Errors
     /// If the server failed, closed the snapshot ([`Code::SCAN_LOST`]) or the connection was lost. The scan then ends,
-    /// because no other server can continue it at the same revision. To continue at a later revision, start a new scan
-    /// after the last key received.
+    /// because no other server can continue it at the same revision. To continue at a later revision, use
+    /// [`Scan::resume`].
     pub async fn next_page(&mut self) -> Result<Option<Page>, Error> {
         match &self.state {
             State::Failed(error) => Err(error.clone()),
@@ -206,6 +302,14 @@ impl Pages {
         Entries { pages: self, page: Vec::new().into_iter() }
     }
 
+    fn accept(&mut self, page: ScanResponse) -> Page {
+        self.rest.iter_mut().for_each(|rest| rest.skip(&page));
+        if page.done {
+            self.state = State::Done { more: page.more };
+        }
+        Page { revision: page.revision, entries: page.entries.into_iter().map(Entry::shared).collect() }
+    }
+
     /// After the last page, returns whether [`Scan::limit`] left out further entries.
     pub fn more(&self) -> bool {
         matches!(self.state, State::Done { more: true })
@@ -217,25 +321,42 @@ impl Stream for Pages {
     type Item = Result<Page, Error>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if !matches!(self.state, State::Reading) {
-            return Poll::Ready(None);
-        }
-        let interrupted =
-            |pages: &Self| Err(Failed::lost(pages.pages.server().name(), "the scan was interrupted"));
-        let message = ready!(self.pages.poll_next_unpin(cx)).unwrap_or_else(|| interrupted(&self));
-        Poll::Ready(Some(match message {
-            Ok(ScanResponse { revision, entries, done, more, .. }) => {
-                if done {
-                    self.state = State::Done { more };
+        let error = loop {
+            match &mut self.state {
+                State::Reading => {}
+                State::Resuming(opening) => {
+                    match ready!(opening.get_mut().unwrap_or_else(PoisonError::into_inner).as_mut().poll(cx))
+                    {
+                        Ok(resumed) => *self = resumed,
+                        Err(error) => break error,
+                    }
                 }
-                Ok(Page { revision, entries: entries.into_iter().map(Entry::shared).collect() })
+                State::Done { .. } | State::Failed(_) => return Poll::Ready(None),
             }
-            Err(failed) => {
-                let error = Error::NotApplied(Box::new(Cause { attempts: 1, ..*failed.cause }));
-                self.state = State::Failed(error.clone());
-                Err(error)
+            let message = ready!(self.pages.poll_next_unpin(cx));
+            let interrupted = || Err(Failed::lost(self.pages.server().name(), "the scan was interrupted"));
+            let failed = match message.unwrap_or_else(interrupted) {
+                Ok(page) => return Poll::Ready(Some(Ok(self.accept(page)))),
+                Err(failed) => failed,
+            };
+            // Renewed credentials are tried when the scan is opened again.
+            let may_pass = failed.next != Next::End
+                || matches!(failed.cause.code, Some(Code::SCAN_LOST | Code::UNAUTHENTICATED));
+            match self.rest.take().filter(|_| may_pass) {
+                Some(rest) => (self.state, self._permit) = (State::Resuming(Mutex::new(rest.open())), None),
+                None => {
+                    let mut cause = Cause { attempts: 1, ..*failed.cause };
+                    if may_pass && self.may_resume {
+                        cause
+                            .reason
+                            .push_str("; with the option `resume`, a scan continues at a later revision");
+                    }
+                    break Error::NotApplied(Box::new(cause));
+                }
             }
-        }))
+        };
+        self.state = State::Failed(error.clone());
+        Poll::Ready(Some(Err(error)))
     }
 }
 
@@ -252,6 +373,7 @@ impl Stream for Entries {
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         loop {
             if let Some(entry) = self.page.next() {
+                self.pages.progress.note();
                 return Poll::Ready(Some(Ok(entry)));
             }
             match ready!(self.pages.poll_next_unpin(cx)) {

@@ -1,5 +1,7 @@
 //! Certificates and tokens: how the client and the servers authenticate each other.
 
+use std::io;
+use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 
 use hyper::header::AUTHORIZATION;
@@ -44,8 +46,15 @@ impl Tls {
         Self { ca: ca.into(), identity: None, token: Some(token.into()) }
     }
 
-    fn secured(&self) -> Result<Secured, SetupError> {
-        Ok(Secured { tls: Arc::new(self.client_config()?), headers: self.headers()? })
+    fn credentials(&self) -> Result<Credentials, SetupError> {
+        let (tls, headers) = (Arc::new(self.client_config()?), self.headers()?);
+        Ok(Credentials { tls, headers, source: self.clone(), is_renewed: false })
+    }
+
+    fn is_same(&self, other: &Self) -> bool {
+        let [identity, other_identity] =
+            [self, other].map(|tls| tls.identity.as_ref().map(|it| (&it.certificate, &it.key)));
+        self.ca == other.ca && identity == other_identity && self.token == other.token
     }
 
     fn headers(&self) -> Result<HeaderMap, SetupError> {
@@ -133,16 +142,53 @@ impl From<Tls> for Security {
 
 impl Security {
     /// The prepared settings; `None` without TLS.
-    pub(crate) fn secured(&self) -> Result<Option<Arc<Secured>>, SetupError> {
+    pub(crate) fn credentials(&self) -> Result<Option<Arc<Credentials>>, SetupError> {
         match self {
-            Self::Tls(tls) => Ok(Some(Arc::new(tls.secured()?))),
+            Self::Tls(tls) => Ok(Some(Arc::new(tls.credentials()?))),
             Self::Insecure => Ok(None),
         }
     }
 }
 
-/// The TLS settings of connections, and the headers of every request.
-pub(crate) struct Secured {
+/// The TLS settings of a connection, and the headers of its requests.
+pub(crate) struct Credentials {
     pub(crate) tls: Arc<rustls::ClientConfig>,
     pub(crate) headers: HeaderMap,
+    source: Tls,
+    /// Whether they have replaced others.
+    pub(crate) is_renewed: bool,
+}
+
+/// See [`Builder::reload_tls`](crate::Builder::reload_tls).
+pub(crate) type Reload = Arc<AssertUnwindSafe<Box<dyn Fn() -> io::Result<Tls> + Send + Sync>>>;
+
+/// The latest credentials of a client.
+pub(crate) struct Secured {
+    current: tokio::sync::Mutex<Arc<Credentials>>,
+    reload: Option<Reload>,
+}
+
+impl Secured {
+    pub(crate) fn new(first: Arc<Credentials>, reload: Option<Reload>) -> Self {
+        Self { current: first.into(), reload }
+    }
+
+    /// Reads the files again. While they are missing or only half renewed, the last valid credentials stay.
+    pub(crate) async fn current(&self) -> Arc<Credentials> {
+        let mut current = self.current.lock().await;
+        let Some(reload) = self.reload.clone() else { return Arc::clone(&current) };
+        let read =
+            tokio::task::spawn_blocking(move || (reload.0)()).await.map_err(io::Error::other).flatten();
+        let renewed = read.and_then(|tls| {
+            (!tls.is_same(&current.source)).then(|| tls.credentials()).transpose().map_err(io::Error::other)
+        });
+        match renewed {
+            Ok(Some(renewed)) => *current = Arc::new(Credentials { is_renewed: true, ..renewed }),
+            Ok(None) => {}
+            Err(error) => {
+                tracing::warn!("cannot reload the client's credentials, so the earlier ones stay: {error}")
+            }
+        }
+        Arc::clone(&current)
+    }
 }

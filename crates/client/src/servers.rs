@@ -76,6 +76,14 @@ impl Servers {
         }
     }
 
+    /// The permits to open a scan or to count, if their number is limited.
+    pub(crate) fn openings(&self) -> Option<&Semaphore> {
+        match self {
+            Self::Remote { cluster, .. } => Some(&cluster.openings),
+            Self::Local(_) => None,
+        }
+    }
+
     /// The permits for scans, if their number is limited.
     pub(crate) fn scans(&self) -> Option<Arc<Semaphore>> {
         match self {
@@ -99,6 +107,14 @@ impl Server {
         match self {
             Self::Remote(link) => Some(Arc::clone(link.home())),
             Self::Local(_) => None,
+        }
+    }
+
+    /// See [`Link::renew_credentials`].
+    pub(crate) async fn renew_credentials(&self, is_first_refusal: bool) -> bool {
+        match self {
+            Self::Remote(link) => link.renew_credentials(is_first_refusal).await,
+            Self::Local(_) => false,
         }
     }
 

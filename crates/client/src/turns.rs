@@ -1,28 +1,31 @@
 //! The updates of one client take turns for each key, in the order of their arrival. They would only conflict otherwise.
 
-use std::collections::HashMap;
-use std::pin::pin;
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use bytes::Bytes;
 #[cfg(test)]
 use raftmap_test_clock::{Instant, timeout_at};
-use tokio::sync::OwnedMutexGuard;
+use tokio::sync::Notify;
 #[cfg(not(test))]
 use tokio::time::{Instant, timeout_at};
 
 /// A map and a key.
-type Name = (Arc<str>, Bytes);
+pub(crate) type Name = (Arc<str>, bytes::Bytes);
 
 /// The keys that calls have or wait for.
 #[derive(Default)]
-pub(crate) struct Turns(Mutex<HashMap<Name, Queue>>);
+pub(crate) struct Turns(Mutex<Queues>);
+
+#[derive(Default)]
+struct Queues {
+    by_key: HashMap<Name, Queue>,
+    arrivals: u64,
+}
 
 struct Queue {
-    /// The one that has the turn, and those that wait.
-    calls: usize,
-    turn: Arc<tokio::sync::Mutex<()>>,
+    /// In the order of their arrival. Each is woken when it becomes the first.
+    calls: BTreeMap<u64, Arc<Notify>>,
     /// When a server last responded to a call that had the turn, or to one that such a call waits for.
     progressed: Instant,
 }
@@ -31,45 +34,60 @@ struct Queue {
 pub(super) struct Turn<'a> {
     turns: &'a Turns,
     names: Vec<Name>,
-    held: Vec<OwnedMutexGuard<()>>,
+    number: u64,
 }
 
 impl Turns {
-    fn queues(&self) -> MutexGuard<'_, HashMap<Name, Queue>> {
+    fn queues(&self) -> MutexGuard<'_, Queues> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits for the turn of all `keys`, which are sorted and distinct, so that no two calls wait for each other.
-    /// Returns `None` if the calls before it make no progress for `timeout`.
-    pub(super) async fn take(&self, map: &Arc<str>, keys: &[Bytes], timeout: Duration) -> Option<Turn<'_>> {
-        let mut turn = Turn { turns: self, names: Vec::new(), held: Vec::new() };
-        for key in keys {
-            let (name, arrived) = ((Arc::clone(map), key.clone()), Instant::now());
-            let mut waiting = pin!(turn.join(name.clone(), arrived).lock_owned());
-            let held = loop {
-                if let Ok(held) = timeout_at(Instant::now() + timeout / 4, &mut waiting).await {
-                    break held;
-                }
-                let progressed = self.queues()[&name].progressed;
+    /// Whether a call has or waits for the turn of one of these keys.
+    pub(super) fn has_any(&self, names: &[Name]) -> bool {
+        let queues = self.queues();
+        names.iter().any(|name| queues.by_key.contains_key(name))
+    }
+
+    /// Waits for the turn of all `names`, which are distinct. Returns `None` if the calls before it make no progress for
+    /// `timeout`.
+    pub(super) async fn take(&self, names: &[Name], timeout: Duration) -> Option<Turn<'_>> {
+        let (arrived, woken) = (Instant::now(), Arc::new(Notify::new()));
+        let turn = self.join(names, arrived, &woken);
+        while !turn.is_first() {
+            if timeout_at(Instant::now() + timeout / 4, woken.notified()).await.is_err() {
+                let progressed = turn.progressed()?;
                 if progressed.max(arrived).elapsed() >= timeout {
                     return None;
                 }
                 turn.record_progress_at(progressed);
-            };
-            turn.held.push(held);
+            }
         }
         Some(turn)
+    }
+
+    /// Joins all queues at once, so that a call waits only for earlier ones. One key after the other, each wait would
+    /// include those of the calls before it, and multiply.
+    fn join(&self, names: &[Name], now: Instant, woken: &Arc<Notify>) -> Turn<'_> {
+        let mut queues = self.queues();
+        queues.arrivals += 1;
+        let number = queues.arrivals;
+        for name in names {
+            let new = || Queue { calls: BTreeMap::new(), progressed: now };
+            queues.by_key.entry(name.clone()).or_insert_with(new).calls.insert(number, Arc::clone(woken));
+        }
+        Turn { turns: self, names: names.to_vec(), number }
     }
 }
 
 impl Turn<'_> {
-    fn join(&mut self, name: Name, now: Instant) -> Arc<tokio::sync::Mutex<()>> {
-        self.names.push(name.clone());
-        let mut queues = self.turns.queues();
-        let queue =
-            queues.entry(name).or_insert_with(|| Queue { calls: 0, turn: Arc::default(), progressed: now });
-        queue.calls += 1;
-        Arc::clone(&queue.turn)
+    fn is_first(&self) -> bool {
+        let queues = self.turns.queues();
+        self.names.iter().all(|name| queues.by_key[name].calls.keys().next() == Some(&self.number))
+    }
+
+    fn progressed(&self) -> Option<Instant> {
+        let queues = self.turns.queues();
+        self.names.iter().map(|name| queues.by_key[name].progressed).max()
     }
 
     /// Tells the calls behind this one that it is worth waiting.
@@ -80,7 +98,7 @@ impl Turn<'_> {
     fn record_progress_at(&self, at: Instant) {
         let mut queues = self.turns.queues();
         for name in &self.names {
-            if let Some(queue) = queues.get_mut(name) {
+            if let Some(queue) = queues.by_key.get_mut(name) {
                 queue.progressed = queue.progressed.max(at);
             }
         }
@@ -91,10 +109,12 @@ impl Drop for Turn<'_> {
     fn drop(&mut self) {
         let mut queues = self.turns.queues();
         for name in &self.names {
-            let Some(queue) = queues.get_mut(name) else { continue };
-            queue.calls -= 1;
-            if queue.calls == 0 {
-                queues.remove(name);
+            let Some(queue) = queues.by_key.get_mut(name) else { continue };
+            queue.calls.remove(&self.number);
+            match queue.calls.first_key_value() {
+                Some((next, woken)) if *next > self.number => woken.notify_one(),
+                Some(_) => {}
+                None => drop(queues.by_key.remove(name)),
             }
         }
     }
@@ -113,8 +133,8 @@ mod tests {
     async fn run(calls: &[&[&'static str]], has_response: bool) -> Vec<(u64, bool)> {
         let (turns, start) = (Turns::default(), Instant::now());
         let call = async |keys: &&[&'static str]| {
-            let keys: Vec<Bytes> = keys.iter().map(|key| Bytes::from(*key)).collect();
-            let turn = turns.take(&Arc::default(), &keys, TIMEOUT).await;
+            let names: Vec<Name> = keys.iter().map(|key| (Arc::default(), (*key).into())).collect();
+            let turn = turns.take(&names, TIMEOUT).await;
             if let Some(turn) = &turn {
                 sleep(Duration::from_millis(if has_response { 1000 } else { 9000 })).await;
                 if has_response {
@@ -124,7 +144,7 @@ mod tests {
             (start.elapsed().as_secs(), turn.is_some())
         };
         let ends = join_all(calls.iter().map(call)).await;
-        assert!(turns.queues().is_empty());
+        assert!(turns.queues().by_key.is_empty());
         ends
     }
 
@@ -135,6 +155,14 @@ mod tests {
             calls.extend([&["a", "b"][..], &["a"], &["c"]]);
             let expected: Vec<_> = (1..=22).chain([1]).map(|second| (second, true)).collect();
             assert_eq!(run(&calls, true).await, expected);
+        });
+    }
+
+    #[test]
+    fn a_call_for_several_keys_is_not_passed_by_later_ones() {
+        raftmap_test_clock::run(async {
+            let ends = run(&[&["a"], &["a", "b"], &["b"], &["b"]], true).await;
+            assert_eq!(ends, [1, 2, 3, 4].map(|second| (second, true)));
         });
     }
 

@@ -37,7 +37,7 @@ pub enum Expected {
 }
 
 impl Expected {
-    fn into_proto(self, key: Bytes) -> v1::Condition {
+    pub(crate) fn into_proto(self, key: Bytes) -> v1::Condition {
         let expected = match self {
             Self::Absent => condition::Expected::Exists(false),
             Self::Present => condition::Expected::Exists(true),
@@ -54,6 +54,10 @@ impl Expected {
 pub struct Operation(operation::Operation);
 
 impl Operation {
+    pub(crate) fn into_proto(self) -> v1::Operation {
+        v1::Operation { operation: Some(self.0) }
+    }
+
     /// Sets a key that never expires.
     pub fn put(key: impl Into<Bytes>, value: impl Into<Bytes>) -> Self {
         Self(operation::Operation::Put(PutEntry { key: key.into(), value: value.into(), ttl_ms: 0 }))
@@ -283,13 +287,13 @@ impl Txn<'_> {
 
     /// Adds an operation that runs if all conditions hold.
     pub fn then(mut self, operation: Operation) -> Self {
-        self.request.then.push(v1::Operation { operation: Some(operation.0) });
+        self.request.then.push(operation.into_proto());
         self
     }
 
     /// Adds an operation that runs if a condition does not hold.
     pub fn otherwise(mut self, operation: Operation) -> Self {
-        self.request.otherwise.push(v1::Operation { operation: Some(operation.0) });
+        self.request.otherwise.push(operation.into_proto());
         self
     }
 
@@ -297,6 +301,12 @@ impl Txn<'_> {
     /// [`Self::otherwise`], whose operations cannot run, it remains an error.
     pub(crate) fn unmet_if_stranded(self) -> Self {
         Self { is_unmet_if_stranded: true, ..self }
+    }
+
+    /// Sets its conditions, and the operations for the case that they hold.
+    pub(crate) fn with_changes(mut self, changes: v1::MapChanges) -> Self {
+        (self.request.conditions, self.request.then) = (changes.conditions, changes.then);
+        self
     }
 
     async fn run(self) -> Result<TxnAnswer, Error> {
@@ -380,6 +390,16 @@ impl CompareAndSwap<'_> {
     /// Sets the timeout of this call, retries included. The default is that of the client.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.txn = self.txn.timeout(timeout);
+        self
+    }
+
+    /// Makes the new value expire after `ttl`.
+    pub fn ttl(mut self, ttl: Duration) -> Self {
+        if let [v1::Operation { operation: Some(operation::Operation::Put(put)) }] =
+            &mut self.txn.request.then[..]
+        {
+            put.ttl_ms = ttl_ms(ttl);
+        }
         self
     }
 

@@ -19,9 +19,12 @@ use super::runtime::TaskRuntime;
 use crate::retry::{Failed, Next};
 use crate::security::Secured;
 
-/// How many scans a client can have open at once over the network. The unread data of each can fill one stream's
-/// flow-control window, and all of them together must leave room in the connection's window.
+/// How many scans a client can have open at once at servers before version 0.4. The unread data of each can fill one
+/// stream's flow-control window, and all of them together must leave room in the connection's window.
 pub const SCANS_MAX: usize = 8;
+
+/// How many counts, and scans that have no page yet, a client has at once. A server has few snapshots for all clients.
+const OPENINGS_MAX: usize = 16;
 
 /// The maximum number of reads in flight. Further ones wait before their first attempt, so that the wait does not count
 /// towards its timeout.
@@ -69,6 +72,7 @@ pub(crate) struct Cluster {
     /// Permits for [`READS_MAX`] reads.
     reads: Semaphore,
     scans: Arc<Semaphore>,
+    pub(crate) openings: Semaphore,
     /// Triggers a refresh.
     refresh_requested: Arc<Notify>,
     runtime: Arc<TaskRuntime>,
@@ -105,6 +109,7 @@ impl Cluster {
             servers: Mutex::new(servers),
             reads: Semaphore::new(READS_MAX),
             scans: Arc::new(Semaphore::new(SCANS_MAX)),
+            openings: Semaphore::new(OPENINGS_MAX),
             refresh_requested,
             runtime,
         }

@@ -51,6 +51,8 @@ pub(super) struct Connection {
     superseded: watch::Sender<bool>,
     /// Ends the shared stream, because the client is idle.
     released: Notify,
+    /// Ends the shared stream, because its credentials are outdated.
+    renewed: Notify,
     pub(super) home: Arc<Home>,
     /// Held during the check of a new connection. Has the last failure, which all callers that waited for it get.
     verifying: Mutex<Option<(Instant, Failed)>>,
@@ -115,6 +117,7 @@ impl Connection {
             reachability,
             superseded,
             released,
+            renewed: Notify::new(),
             home,
             verifying: Mutex::default(),
             is_foreign: AtomicBool::new(false),
@@ -294,6 +297,28 @@ impl Connection {
             state.channel = None;
             self.update_reachability(|reachability| reachability.channel = Weak::new());
         }
+    }
+
+    /// Replaces the connection if its credentials are outdated. Returns whether a refused call should try again. Another
+    /// call may have replaced the connection already, so a first refusal is retried after any renewal.
+    pub(super) async fn renew_credentials(&self, is_first_refusal: bool) -> bool {
+        let Some(secured) = &self.secured else { return false };
+        let current = secured.current().await;
+        let channel = self.reachability.read().unwrap_or_else(PoisonError::into_inner).channel.upgrade();
+        let is_outdated = |channel: &Arc<Channel>| {
+            channel.credentials.as_ref().is_some_and(|it| !Arc::ptr_eq(it, &current))
+        };
+        let Some(outdated) = channel.filter(is_outdated) else {
+            return current.is_renewed && is_first_refusal;
+        };
+        self.discard(&outdated).await;
+        self.renewed.notify_waiters();
+        true
+    }
+
+    /// Waits until the shared stream should end, because its credentials are outdated.
+    pub(super) async fn renewed(&self) {
+        self.renewed.notified().await;
     }
 
     /// Closes the connection, unless a call uses it. For a client that is idle.

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use connectrpc::Protocol;
 use connectrpc::client::{BoxFuture, ClientBody, ClientConfig, ClientTransport};
+use futures::future::OptionFuture;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::header::{HeaderName, HeaderValue};
@@ -24,7 +25,8 @@ use super::login::with_login;
 use super::tcp::connect_to_any;
 use crate::error::with_causes;
 use crate::lookup::look_up;
-use crate::security::Secured;
+use crate::retry::Failed;
+use crate::security::{Credentials, Secured};
 
 /// For the DNS lookup, TCP, TLS and HTTP/2 together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -88,6 +90,9 @@ pub(crate) struct Channel {
     pub(super) has_succeeded: AtomicBool,
     /// Whether the server has passed the check of its cluster. Until then, it is only asked for the members.
     pub(super) is_verified: AtomicBool,
+    /// The refusal of `Ranges/Read`, if the server is too old for it.
+    pub(super) lacks_reads: OnceLock<Failed>,
+    pub(super) credentials: Option<Arc<Credentials>>,
     /// For the shared stream.
     pub(super) map: MapClient<Transport>,
     /// For all other calls.
@@ -118,8 +123,9 @@ pub(super) async fn dial(
     secured: Option<&Secured>,
     cluster: Arc<OnceLock<HeaderValue>>,
 ) -> Result<Channel, DialError> {
-    let transport = Transport { cluster, ..transport(endpoint, secured).await? };
-    let headers = secured.map(|secured| secured.headers.clone()).unwrap_or_default();
+    let credentials = OptionFuture::from(secured.map(Secured::current)).await;
+    let transport = Transport { cluster, ..transport(endpoint, credentials.as_deref()).await? };
+    let headers = credentials.as_ref().map(|it| it.headers.clone()).unwrap_or_default();
     let config = ClientConfig::new(endpoint.uri(secured.is_some()))
         .with_protocol(Protocol::Grpc)
         .with_default_headers(headers)
@@ -129,6 +135,8 @@ pub(super) async fn dial(
         long_permits: Arc::new(Semaphore::new(LONG_CALLS_MAX)),
         has_succeeded: AtomicBool::new(false),
         is_verified: AtomicBool::new(false),
+        lacks_reads: OnceLock::new(),
+        credentials,
         map: MapClient::new(transport.clone(), config.clone()),
         grpc: Grpc::new(move |request| sender.send(request), config),
         transport,
@@ -138,9 +146,9 @@ pub(super) async fn dial(
 /// Connects to `endpoint`. Boxed, so that other crates do not compile TLS and HTTP/2 again.
 pub(super) fn transport<'a>(
     endpoint: &'a Endpoint,
-    secured: Option<&'a Secured>,
+    credentials: Option<&'a Credentials>,
 ) -> BoxFuture<'a, Result<Transport, DialError>> {
-    let connecting = connect(endpoint, secured.map(|secured| &secured.tls));
+    let connecting = connect(endpoint, credentials.map(|it| &it.tls));
     Box::pin(async {
         tokio::time::timeout(CONNECT_TIMEOUT, connecting).await.map_err(|_| DialError::TimedOut)?
     })

@@ -119,6 +119,32 @@ impl Grpc {
         })
     }
 
+    /// Calls a method that streams in both directions. `requests` are sent while the responses are polled.
+    pub(super) fn exchange(
+        &self,
+        path: &'static str,
+        mut requests: BoxStream<'static, Bytes>,
+    ) -> Calling<'_, Messages> {
+        Box::pin(async move {
+            let (spec, options) = (Spec::client(path, StreamType::BidiStream), CallOptions::default());
+            let call =
+                call_bidi_stream::<_, _, EncodedView<'static>>(&self.sender, &self.config, spec, options);
+            let (mut sending, receiving) = call.await?.into_split();
+            // If a request cannot be sent, the responses say why.
+            let send = stream::once(async move {
+                while let Some(bytes) = requests.next().await
+                    && sending.send(Encoded { bytes }).await.is_ok()
+                {}
+                None
+            });
+            let responses = stream::try_unfold(receiving, async |mut call| {
+                Ok(call.message::<Encoded>().await?.map(|message| (message.bytes().clone(), call)))
+            });
+            let ended = stream::iter([Err(ConnectError::unavailable("the stream was interrupted"))]);
+            Ok(stream::select(send, responses.chain(ended).map(Some)).filter_map(std::future::ready).boxed())
+        })
+    }
+
     /// Decodes a response.
     ///
     /// # Errors

@@ -33,7 +33,7 @@ impl HttpConnection {
     /// If it cannot connect within two seconds, or an argument is invalid.
     pub async fn open(endpoint: &str, security: &Security) -> Result<Self, SetupError> {
         let endpoint: Endpoint = Endpoint::parse(endpoint)?;
-        let secured = security.secured()?;
+        let secured = security.credentials()?;
         let transport = transport(&endpoint, secured.as_deref()).await;
         let transport = transport.map_err(|error| SetupError::Unreachable(error.to_string()))?;
         let headers = secured.as_ref().map(|secured| secured.headers.clone()).unwrap_or_default();

@@ -21,10 +21,10 @@ use raftmap_proto::v1::failure::Code;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    self, MembersResponse, PipelineRequest, PipelineResponse, PipelineResponseView, TaggedResponse,
-    TxnRequest,
+    self, MembersResponse, PipelineRequest, PipelineResponse, PipelineResponseView, ScanRequest,
+    ScanResponse, TaggedResponse, TxnRequest,
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use super::affinity::Verdict;
@@ -34,6 +34,7 @@ use super::endpoint::Endpoint;
 use super::grpc::Grpc;
 use super::home::Home;
 use super::pending::PendingCalls;
+use super::read::{self, Progress};
 use super::runtime::TaskRuntime;
 use super::size::request_bytes;
 use super::status::{failed_call, failed_stream};
@@ -304,6 +305,45 @@ impl Link {
         });
         Ok(messages.boxed())
     }
+
+    /// Calls `Ranges/Read`. A task receives its messages, so that none waits in the connection for a slow reader.
+    pub(crate) async fn read(
+        &self,
+        scan: &ScanRequest,
+        first_page_bytes: u32,
+        progress: Progress,
+    ) -> Result<MessageStream<ScanResponse>, Failed> {
+        let (channel, server) = (self.channel_for_long_call().await?, self.server().to_owned());
+        if let Some(unsupported) = channel.lacks_reads.get() {
+            return Err(unsupported.clone());
+        }
+        let (demand, requests) = read::requests(scan, first_page_bytes, progress);
+        let opened = channel.grpc.exchange(v1::RANGES_READ_SPEC.procedure, requests).await;
+        let mut messages = opened.map_err(|error| self.failed(&channel, &error))?;
+        let (sender, mut pages) = mpsc::unbounded_channel();
+        self.runtime.handle().spawn(async move {
+            while let Some(message) =
+                tokio::select! { message = messages.next() => message, () = sender.closed() => None }
+            {
+                let message = message.and_then(Grpc::decode).map_err(|error| failed_call(&server, &error));
+                let is_last = message.as_ref().map_or(true, |page: &ScanResponse| page.done);
+                if let Some(failed) =
+                    message.as_ref().err().filter(|it| it.cause.code == Some(Code::UNSUPPORTED))
+                {
+                    channel.lacks_reads.get_or_init(|| failed.clone());
+                }
+                if !message.as_ref().is_ok_and(read::is_echo) && sender.send(message).is_err() || is_last {
+                    return;
+                }
+            }
+        });
+        Ok(read::on_demand(demand, futures::stream::poll_fn(move |cx| pages.poll_recv(cx)).boxed()))
+    }
+
+    /// After a refusal: reads the credentials again. Returns whether another attempt will have newer ones.
+    pub(crate) async fn renew_credentials(&self, is_first_refusal: bool) -> bool {
+        self.connection.renew_credentials(is_first_refusal).await
+    }
 }
 
 impl Drop for Link {
@@ -402,6 +442,7 @@ impl<'a> Stream<'a> {
             end = self.read(responses) => Some(end),
             end = self.write(requests) => Some(end),
             end = self.detect_silence() => Some(end),
+            () = self.connection.renewed() => Some(Failed::lost(self.server, "the credentials were renewed")),
             () = self.idle() => None,
         }
     }

@@ -6,6 +6,7 @@
 //! | `cluster_mark`, `affinity`, `home` | which cluster a server belongs to, and which one the client stays with |
 //! | `link` | one server: how each call is sent to it, and the stream that most calls share |
 //! | `pending` | the calls of that stream, until their callers have the responses |
+//! | `read` | the requests of a scan, which follow its reader |
 //! | `size` | the size of a request, for the limits of messages and of writes in flight |
 //! | `connection` | the connection to one server, opened and reopened as needed |
 //! | `dial`, `tcp` | TCP, TLS 1.3, HTTP/2 |
@@ -29,6 +30,7 @@ mod http;
 mod link;
 mod login;
 mod pending;
+mod read;
 mod runtime;
 mod size;
 mod status;
@@ -43,5 +45,6 @@ pub(crate) use home::Home;
 pub use http::HttpConnection;
 pub(crate) use link::Link;
 pub use login::set_login;
+pub(crate) use read::{PAGE_BYTES_MAX, Progress, SMALL_PAGE_BYTES};
 pub(crate) use size::request_bytes;
 pub use tcp::connect_to_any;

@@ -1,11 +1,16 @@
 //! Errors of typed maps.
 
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use raftmap_proto::v1::failure::Code;
 
 use crate::error::{Cause, Error};
+use crate::turns::Name;
+
+/// How many keys a message names.
+const NAMED_KEYS_MAX: usize = 3;
 
 /// Why a call of a [`Map`](super::Map) failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -69,9 +74,18 @@ pub(super) fn quoted(key: &[u8]) -> String {
 }
 
 pub(super) fn invalid(reason: String) -> MapError {
-    not_applied(Code::INVALID, reason)
+    not_applied(Code::INVALID, reason).into()
 }
 
-pub(super) fn not_applied(code: Code, reason: String) -> MapError {
-    Error::NotApplied(Box::new(Cause { reason, code: Some(code), ..Cause::default() })).into()
+pub(super) fn timed_out(names: &[Name], timeout: Duration, cause: &str) -> Error {
+    let named: Vec<_> = names.iter().take(NAMED_KEYS_MAX).map(|(_, key)| quoted(key)).collect();
+    let more = if names.len() > NAMED_KEYS_MAX { " and others" } else { "" };
+    not_applied(
+        Code::DEADLINE,
+        format!("cannot change {}{more} within {timeout:?}: {cause}", named.join(", ")),
+    )
+}
+
+fn not_applied(code: Code, reason: String) -> Error {
+    Error::NotApplied(Box::new(Cause { reason, code: Some(code), ..Cause::default() }))
 }

@@ -17,12 +17,19 @@
 //! `insert` does not return the previous value. That would need permission to read, and would report a value of the
 //! wrong type only after replacing it.
 
+mod attempts;
+mod changes;
 mod codec;
 mod error;
 mod iter;
+mod kept_fields;
 mod key;
 mod range;
+mod run_transaction;
+mod scan;
 mod transact;
+mod transaction;
+mod update;
 mod watch;
 
 use std::fmt;
@@ -38,13 +45,17 @@ use self::codec::Json;
 use self::error::{invalid, quoted};
 use crate::client::Client;
 use crate::entry::Entry;
-use crate::txn::Operation;
+use crate::several_maps::needing_newer_servers;
+use crate::turns::Name;
+use crate::txn::{Expected, Operation};
 
 pub use self::codec::{Codec, CodecError};
 pub use self::error::{MapError, WrongType};
 pub use self::iter::Iter;
 pub use self::key::{AsKey, Key};
 pub use self::range::KeyRange;
+pub use self::scan::Scan;
+pub use self::transaction::Transaction;
 pub use self::watch::{Event, Mirror};
 
 impl Client {
@@ -72,11 +83,32 @@ pub struct Map<K, V> {
     keys: PhantomData<fn() -> K>,
 }
 
+/// The result of [`Map::ttl`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ttl {
+    /// The key is absent.
+    Absent,
+    /// The key never expires.
+    Unlimited,
+    /// The key expires after this time.
+    Left(Duration),
+}
+
 impl<K: Key, V: 'static> Map<K, V> {
     /// Returns the value of `key`, or `None` if it is absent.
     pub async fn get(&self, key: impl AsKey<K>) -> Result<Option<V>, MapError> {
         let entry = self.client.get(key.to_stored()).await?;
         entry.map(|entry| self.decode(&entry)).transpose()
+    }
+
+    /// Returns the value of each key, all at one revision.
+    pub async fn get_many(
+        &self,
+        keys: impl IntoIterator<Item = impl AsKey<K>>,
+    ) -> Result<Vec<Option<V>>, MapError> {
+        let keys: Vec<_> = keys.into_iter().map(|key| key.to_stored()).collect();
+        let entries = if keys.is_empty() { Vec::new() } else { self.client.get_many(keys).await?.entries };
+        entries.into_iter().map(|entry| entry.map(|entry| self.decode(&entry)).transpose()).collect()
     }
 
     /// Returns whether `key` is present, with a value of any type.
@@ -105,6 +137,39 @@ impl<K: Key, V: 'static> Map<K, V> {
         Ok(())
     }
 
+    /// Sets the value of `key` if it is absent, and returns whether it was. Of several callers, only one gets `true`.
+    pub async fn try_insert(&self, key: impl AsKey<K>, value: &V) -> Result<bool, MapError> {
+        let key = Bytes::from(key.to_stored());
+        let put = Operation::put(key.clone(), self.encode(&key, value)?);
+        Ok(self.client.txn().when(key, Expected::Absent).then(put).await?.succeeded)
+    }
+
+    /// Like [`Self::try_insert`], for a key that expires after `ttl`. A key that is present keeps its expiry time.
+    pub async fn try_insert_with_ttl(
+        &self,
+        key: impl AsKey<K>,
+        value: &V,
+        ttl: Duration,
+    ) -> Result<bool, MapError> {
+        let key = Bytes::from(key.to_stored());
+        let put = Operation::put_with_ttl(key.clone(), self.encode(&key, value)?, ttl);
+        Ok(self.client.txn().when(key, Expected::Absent).then(put).await?.succeeded)
+    }
+
+    /// Returns the time until `key` expires, by the cluster's clock.
+    pub async fn ttl(&self, key: impl AsKey<K>) -> Result<Ttl, MapError> {
+        let (names, timeout) = ([self.name(key.to_stored().into())], self.client.timeouts(None).call);
+        let read = self.client.get_from_maps(&names, false, timeout).await;
+        let read = read.map_err(|error| needing_newer_servers(error, "reads of the remaining time"))?;
+        Ok(match read.entries[0].as_ref().map(|entry| entry.expires_at_ms) {
+            None => Ttl::Absent,
+            Some(None) => Ttl::Unlimited,
+            Some(Some(time_ms)) => {
+                Ttl::Left(Duration::from_millis(time_ms.saturating_sub(read.cluster_time_ms)))
+            }
+        })
+    }
+
     /// Makes `key` expire after `ttl` from now. Returns whether it is present.
     pub async fn expire(&self, key: impl AsKey<K>, ttl: Duration) -> Result<bool, MapError> {
         let answer = self.client.txn().then(Operation::extend(key.to_stored(), ttl)).await?;
@@ -117,7 +182,8 @@ impl<K: Key, V: 'static> Map<K, V> {
     /// A value of another type is removed, too. The error has its bytes.
     pub async fn remove(&self, key: impl AsKey<K>) -> Result<Option<V>, MapError> {
         let Some(entry) = self.client.pop(key.to_stored()).await? else { return Ok(None) };
-        let removed = |cause| WrongType { is_removed: true, ..self.wrong_type(&entry, Some(cause)) };
+        let removed =
+            |cause| WrongType { is_removed: true, ..self.wrong_type(&entry.key, &entry.value, Some(cause)) };
         Ok(Some(self.codec.decode(&entry.value).map_err(removed)?))
     }
 
@@ -132,12 +198,39 @@ impl<K: Key, V: 'static> Map<K, V> {
         self.codec.encode(value).map(Bytes::from).map_err(refused)
     }
 
+    /// Like [`Self::encode`], for a value that was derived from `stored`.
+    fn encode_over(&self, key: &[u8], stored: Option<&Bytes>, value: &V) -> Result<Bytes, MapError> {
+        self.keep_fields(key, stored, self.encode(key, value)?.into())
+    }
+
+    fn keep_fields(&self, key: &[u8], stored: Option<&Bytes>, encoded: Vec<u8>) -> Result<Bytes, MapError> {
+        let Some(stored) = stored else { return Ok(encoded.into()) };
+        let recode = |bytes: &[u8]| self.codec.encode(&self.codec.decode(bytes).ok()?).ok();
+        kept_fields::keep(stored, encoded, recode).map(Bytes::from).map_err(|field| {
+            invalid(format!(
+                "cannot update the key {}: its field {} would be lost, which {} does not know; add the field to the \
+                 type, or replace the value with `Map::insert`",
+                quoted(key),
+                field.trim_start_matches('.'),
+                std::any::type_name::<V>(),
+            ))
+        })
+    }
+
+    fn name(&self, key: Bytes) -> Name {
+        (Arc::clone(self.client.map_name()), key)
+    }
+
     fn decode(&self, entry: &Entry) -> Result<V, MapError> {
-        Ok(self.codec.decode(&entry.value).map_err(|cause| self.wrong_type(entry, Some(cause)))?)
+        self.decode_value(&entry.key, &entry.value)
+    }
+
+    fn decode_value(&self, key: &Bytes, stored: &Bytes) -> Result<V, MapError> {
+        Ok(self.codec.decode(stored).map_err(|cause| self.wrong_type(key, stored, Some(cause)))?)
     }
 
     fn decode_key(&self, entry: &Entry) -> Result<K, MapError> {
-        Ok(K::decode(&entry.key).ok_or_else(|| self.wrong_type(entry, None))?)
+        Ok(K::decode(&entry.key).ok_or_else(|| self.wrong_type(&entry.key, &entry.value, None))?)
     }
 
     fn decode_both(&self, entry: &Entry) -> Result<(K, V), MapError> {
@@ -145,12 +238,12 @@ impl<K: Key, V: 'static> Map<K, V> {
     }
 
     /// `cause` is that of the value's codec. `None`: the key has another type.
-    fn wrong_type(&self, entry: &Entry, cause: Option<CodecError>) -> WrongType {
+    fn wrong_type(&self, key: &Bytes, value: &Bytes, cause: Option<CodecError>) -> WrongType {
         let reason = match cause {
             Some(cause) => format!("has a value that is no {}: {cause}", std::any::type_name::<V>()),
             None => format!("is no {}", std::any::type_name::<K>()),
         };
-        let (map, key, value) = (self.client.map_name().to_string(), entry.key.clone(), entry.value.clone());
+        let (map, key, value) = (self.client.map_name().to_string(), key.clone(), value.clone());
         WrongType { map, key, value, is_removed: false, reason }
     }
 }

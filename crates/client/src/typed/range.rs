@@ -33,13 +33,20 @@ impl<K> KeyRange<K> for RangeFull {
 }
 
 /// Stored keys from `start` (inclusive) to `end` (exclusive). If `end` is empty, it includes the last key.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct StoredRange {
     pub(super) start: Bytes,
     pub(super) end: Bytes,
 }
 
 impl StoredRange {
+    /// `None` if it is empty.
+    pub(super) fn intersection(self, other: Self) -> Option<Self> {
+        let start = self.start.max(other.start);
+        let end = [self.end, other.end].into_iter().filter(|end| !end.is_empty()).min().unwrap_or_default();
+        (end.is_empty() || start < end).then_some(Self { start, end })
+    }
+
     /// `None` if the range is empty.
     pub(super) fn of<K>(range: &impl KeyRange<K>) -> Option<Self> {
         let ([start, end], after) = (range.to_stored(), |key: Vec<u8>| [key, vec![0]].concat());

@@ -192,6 +192,7 @@ async fn follow(
 ) -> Error {
     let mut home = first.server().home();
     let (mut opened, mut timeout_factor) = (Some(first), 1);
+    let mut was_refused = false;
     loop {
         let (server, failed) = match opened.take() {
             Some(messages) => {
@@ -210,13 +211,18 @@ async fn follow(
                 }
                 match Messages::open(server.clone(), resume.request(), until, SILENCE_TIMEOUT).await {
                     Ok(messages) => {
-                        (opened, timeout_factor) = (Some(messages), 1);
+                        (opened, timeout_factor, was_refused) = (Some(messages), 1, false);
                         continue;
                     }
                     Err(failed) => (server, retried_elsewhere(failed)),
                 }
             }
         };
+        if failed.cause.code == Some(Code::UNAUTHENTICATED)
+            && server.renew_credentials(!std::mem::replace(&mut was_refused, true)).await
+        {
+            continue;
+        }
         if failed.needs_more_time {
             timeout_factor = TIMEOUT_FACTOR_MAX.min(2 * timeout_factor);
         }

@@ -146,8 +146,9 @@ async fn a_scan_fails_if_its_connection_is_lost() {
 }
 
 #[tokio::test]
-async fn the_number_of_open_scans_is_limited() {
+async fn the_number_of_open_scans_is_limited_at_an_older_server() {
     let cluster = TestCluster::start(1).await;
+    cluster.servers[0].refuse_reads();
     let client = filled(&cluster).await;
     let mut open = Vec::new();
     for _ in 0..raftmap_client::SCANS_MAX {
@@ -157,4 +158,14 @@ async fn the_number_of_open_scans_is_limited() {
     assert_eq!((error.cause().code, error.cause().limit), (Some(Code::OVERLOADED), 8));
     open.pop();
     client.scan().await.unwrap();
+}
+
+#[tokio::test]
+async fn only_a_typed_loop_begins_with_a_small_page() {
+    let cluster = TestCluster::start(1).await;
+    let client = filled(&cluster).await;
+    assert_eq!(client.typed::<String, u32>("").keys().try_next().await.unwrap().unwrap(), "a");
+    assert_eq!(cluster.servers[0].first_page_bytes(), 4 << 10);
+    client.scan().await.unwrap();
+    assert!(cluster.servers[0].first_page_bytes() >= 256 << 10);
 }

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
@@ -20,12 +20,13 @@ use raftmap_proto::v1::failure::Code;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    AddMemberRequest, AddMemberResponse, BackupRequest, BackupResponse, Cluster, ClusterServer,
-    DeleteRequest, DeleteResponse, DropMapRequest, DropMapResponse, Failure, GetRequest, GetResponse, Map,
-    MapServer, MapsRequest, MapsResponse, Member, MembersRequest, MembersResponse, OpenSessionRequest,
-    OpenSessionResponse, PipelineRequest, PipelineResponse, PutRequest, PutResponse, RemoveMemberRequest,
-    RemoveMemberResponse, ScanRequest, ScanResponse, StatusRequest, StatusResponse, TaggedRequest,
-    TaggedResponse, TxnRequest, TxnResponse, WatchRequest, WatchResponse,
+    AddMemberRequest, AddMemberResponse, BackupRequest, BackupResponse, Cluster, ClusterServer, CountRequest,
+    CountResponse, DeleteRequest, DeleteResponse, DropMapRequest, DropMapResponse, Failure, GetRequest,
+    GetResponse, Map, MapServer, MapsRequest, MapsResponse, Member, MembersRequest, MembersResponse,
+    OpenSessionRequest, OpenSessionResponse, PipelineRequest, PipelineResponse, PutRequest, PutResponse,
+    Ranges, RangesServer, ReadRequest, RemoveMemberRequest, RemoveMemberResponse, ScanRequest, ScanResponse,
+    StatusRequest, StatusResponse, TaggedRequest, TaggedResponse, TxnRequest, TxnResponse, WatchRequest,
+    WatchResponse,
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
@@ -81,6 +82,8 @@ struct State {
     batches: Mutex<Vec<usize>>,
     members: Mutex<MembersResponse>,
     members_asked: AtomicBool,
+    lacks_reads: AtomicBool,
+    first_page_bytes: AtomicU32,
     streams: AtomicUsize,
     open_streams: AtomicUsize,
     /// The number of open connections.
@@ -127,6 +130,8 @@ impl Server {
             batches: Mutex::default(),
             members: Mutex::new(members),
             members_asked: AtomicBool::new(false),
+            lacks_reads: AtomicBool::new(false),
+            first_page_bytes: AtomicU32::new(0),
             streams: AtomicUsize::new(0),
             open_streams: AtomicUsize::new(0),
             connections: AtomicUsize::new(0),
@@ -206,6 +211,16 @@ impl Server {
         self.state.connections.load(Ordering::Relaxed)
     }
 
+    /// Makes it refuse `Ranges/Read`, as released servers do.
+    pub fn refuse_reads(&self) {
+        self.state.lacks_reads.store(true, Ordering::Relaxed);
+    }
+
+    /// What the last `Ranges/Read` began with.
+    pub fn first_page_bytes(&self) -> u32 {
+        self.state.first_page_bytes.load(Ordering::Relaxed)
+    }
+
     pub fn was_asked_for_members(&self) -> bool {
         self.state.members_asked.load(Ordering::Relaxed)
     }
@@ -262,7 +277,9 @@ async fn serve(io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, state: 
     let mut all_cut = state.cut.subscribe();
     let this_cut = Arc::new(Notify::new());
     let handler = Arc::new(Handler { state, cut: Arc::clone(&this_cut) });
-    let services = Chain(MapServer::from_arc(Arc::clone(&handler)), ClusterServer::from_arc(handler));
+    let rare =
+        Chain(RangesServer::from_arc(Arc::clone(&handler)), ClusterServer::from_arc(Arc::clone(&handler)));
+    let services = Chain(MapServer::from_arc(handler), rare);
     let service = TowerToHyperService::new(ConnectRpcService::new(services));
     let connection = http2::Builder::new(TokioExecutor::new())
         .adaptive_window(false)
@@ -320,6 +337,44 @@ impl Handler {
         let received = Received { in_stream, timeout_ms, request: request.clone() };
         self.state.received.lock().unwrap().push(received);
         self.answer(act, |world| world.apply(&request)).await
+    }
+
+    /// One page for each entry.
+    fn pages(&self, scan: &ScanRequest) -> ServiceResult<ServiceStream<ScanResponse>> {
+        let act = self.act(&Incoming::Scan);
+        if let Act::Fail(failure) = &act {
+            return Err(refused(failure));
+        }
+        let world = self.state.world.lock().unwrap();
+        let revision = world.revision;
+        let all = world.scan(scan);
+        drop(world);
+        let count = if scan.limit == 0 { all.len() } else { all.len().min(scan.limit as usize) };
+        let mut pages: Vec<_> = all[..count]
+            .iter()
+            .map(|entry| ScanResponse { revision, entries: vec![entry.clone()], ..ScanResponse::default() })
+            .collect();
+        pages.push(ScanResponse { revision, done: true, more: count < all.len(), ..ScanResponse::default() });
+        let mut pages: Vec<Result<ScanResponse, ConnectError>> = pages.into_iter().map(Ok).collect();
+        if matches!(act, Act::Ignore) {
+            // Half of a scan, which ends as if it were complete.
+            pages.truncate(1);
+        }
+        if matches!(act, Act::Cut) {
+            // Half of a scan: one page, and then the snapshot is lost.
+            pages.truncate(1);
+            pages.push(Err(refused(&crate::world::not_applied(Code::SCAN_LOST))));
+        }
+        // One page, and the others after the release.
+        let later = if matches!(act, Act::Hold) { pages.split_off(1) } else { Vec::new() };
+        let mut released = self.state.released.subscribe();
+        let later = stream::once(async move {
+            if !later.is_empty() {
+                released.wait_for(|released| *released).await.ok();
+            }
+            stream::iter(later)
+        });
+        connectrpc::Response::stream_ok(stream::iter(pages).chain(later.flatten()))
     }
 
     /// Handles a request that arrived as a separate call, not over the shared stream.
@@ -406,47 +461,12 @@ impl Map for Handler {
         Err(ConnectError::unimplemented("no test imports keys"))
     }
 
-    /// Sends one page for each entry.
     async fn scan(
         &self,
         _: RequestContext,
         scan: ServiceRequest<'_, ScanRequest>,
     ) -> ServiceResult<ServiceStream<ScanResponse>> {
-        let scan = scan.to_owned_message();
-        let act = self.act(&Incoming::Scan);
-        if let Act::Fail(failure) = &act {
-            return Err(refused(failure));
-        }
-        let world = self.state.world.lock().unwrap();
-        let revision = world.revision;
-        let all = world.scan(&scan);
-        drop(world);
-        let count = if scan.limit == 0 { all.len() } else { all.len().min(scan.limit as usize) };
-        let mut pages: Vec<_> = all[..count]
-            .iter()
-            .map(|entry| ScanResponse { revision, entries: vec![entry.clone()], ..ScanResponse::default() })
-            .collect();
-        pages.push(ScanResponse { revision, done: true, more: count < all.len(), ..ScanResponse::default() });
-        let mut pages: Vec<Result<ScanResponse, ConnectError>> = pages.into_iter().map(Ok).collect();
-        if matches!(act, Act::Ignore) {
-            // Half of a scan, which ends as if it were complete.
-            pages.truncate(1);
-        }
-        if matches!(act, Act::Cut) {
-            // Half of a scan: one page, and then the snapshot is lost.
-            pages.truncate(1);
-            pages.push(Err(refused(&crate::world::not_applied(Code::SCAN_LOST))));
-        }
-        // One page, and the others after the release.
-        let later = if matches!(act, Act::Hold) { pages.split_off(1) } else { Vec::new() };
-        let mut released = self.state.released.subscribe();
-        let later = stream::once(async move {
-            if !later.is_empty() {
-                released.wait_for(|released| *released).await.ok();
-            }
-            stream::iter(later)
-        });
-        connectrpc::Response::stream_ok(stream::iter(pages).chain(later.flatten()))
+        self.pages(&scan.to_owned_message())
     }
 
     async fn scan_page(
@@ -609,5 +629,31 @@ impl Cluster for Handler {
         _: ServiceRequest<'_, BackupRequest>,
     ) -> ServiceResult<ServiceStream<BackupResponse>> {
         Err(ConnectError::unimplemented("backups are tested in `raftmap`, with a real server"))
+    }
+}
+
+#[allow(refining_impl_trait)]
+impl Ranges for Handler {
+    /// Sends its pages without waiting for further requests.
+    async fn read(
+        &self,
+        _: RequestContext,
+        mut requests: InboundStream<ReadRequest>,
+    ) -> ServiceResult<ServiceStream<ScanResponse>> {
+        if self.state.lacks_reads.load(Ordering::Relaxed) {
+            return Err(ConnectError::unimplemented("unknown call"));
+        }
+        let first = requests.next().await.unwrap()?.to_owned_message();
+        self.state.first_page_bytes.store(first.page_bytes, Ordering::Relaxed);
+        tokio::spawn(requests.count());
+        self.pages(&first.scan)
+    }
+
+    async fn count(
+        &self,
+        _: RequestContext,
+        _: ServiceRequest<'_, CountRequest>,
+    ) -> ServiceResult<ServiceStream<CountResponse>> {
+        Err(ConnectError::unimplemented("unknown call"))
     }
 }

@@ -1,0 +1,88 @@
+//! The calls of the service `Transactions`: reads and commits over several maps, and turns at the leader.
+
+use std::time::Duration;
+
+use raftmap_proto::v1::failure::Code;
+use raftmap_proto::v1::{MapChanges, MapKeys, MultiCommitRequest, MultiGetRequest};
+
+use crate::call::unexpected_read_answer;
+use crate::calls::MultiGet;
+use crate::client::Client;
+use crate::entry::Entry;
+use crate::error::{Cause, Error};
+use crate::turns::Name;
+
+/// Keys of several maps, at one revision.
+pub(crate) struct Snapshot {
+    pub(crate) revision: u64,
+    pub(crate) entries: Vec<Option<Entry>>,
+    pub(crate) cluster_time_ms: u64,
+    pub(crate) turn: Option<LeaderTurn>,
+}
+
+/// While it lasts, the leader holds back other writes to its keys. It ends with a commit, or when it is dropped.
+pub(crate) struct LeaderTurn {
+    client: Client,
+    /// 0 after it has ended.
+    id: u64,
+}
+
+impl Drop for LeaderTurn {
+    fn drop(&mut self) {
+        // Without a runtime, or if this fails, the leader ends the turn after 5 s.
+        if let (1.., Ok(runtime)) = (self.id, tokio::runtime::Handle::try_current()) {
+            let (client, request) =
+                (self.client.clone(), MultiCommitRequest { turn: self.id, ..Default::default() });
+            runtime.spawn(async move { drop(client.call(request).await) });
+        }
+    }
+}
+
+impl Client {
+    /// Reads keys whose `names` are sorted. If it `holds`, it first waits for a turn.
+    pub(crate) async fn get_from_maps(
+        &self,
+        names: &[Name],
+        holds: bool,
+        timeout: Duration,
+    ) -> Result<Snapshot, Error> {
+        let maps = names.chunk_by(|one, other| one.0 == other.0).map(|names| MapKeys {
+            map: names[0].0.to_string(),
+            keys: names.iter().map(|(_, key)| key.clone()).collect(),
+        });
+        let request = MultiGetRequest { maps: maps.collect(), ..MultiGetRequest::default() };
+        let got = self.call_within(MultiGet { request, holds }, timeout).await?;
+        let turn = (got.turn != 0).then(|| LeaderTurn { client: self.clone(), id: got.turn });
+        if got.results.len() != names.len() {
+            return Err(unexpected_read_answer());
+        }
+        let entries = got.results.into_iter().map(Entry::of_result).collect();
+        Ok(Snapshot { revision: got.revision, entries, cluster_time_ms: got.cluster_time_ms, turn })
+    }
+
+    /// Applies the changes once, if their conditions hold, and returns whether they did.
+    pub(crate) async fn commit_to_maps(
+        &self,
+        maps: Vec<MapChanges>,
+        mut turn: Option<LeaderTurn>,
+    ) -> Result<bool, Error> {
+        let mut request =
+            MultiCommitRequest { maps, turn: turn.as_ref().map_or(0, |it| it.id), ..Default::default() };
+        let succeeded = self.write(&mut request, None).await?.succeeded;
+        turn.iter_mut().for_each(|ended| ended.id = 0);
+        Ok(succeeded)
+    }
+}
+
+pub(crate) fn is_unsupported(error: &Error) -> bool {
+    !error.maybe_applied() && error.cause().code == Some(Code::UNSUPPORTED)
+}
+
+/// An older server only says that it does not know the call.
+pub(crate) fn needing_newer_servers(error: Error, feature: &str) -> Error {
+    if !is_unsupported(&error) {
+        return error;
+    }
+    let reason = format!("{feature} need newer servers: upgrade all servers of the cluster");
+    Error::NotApplied(Box::new(Cause { reason, ..error.cause().clone() }))
+}

@@ -1,0 +1,56 @@
+//! What a transaction writes, as conditions and operations.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftmap_proto::v1::MapChanges;
+
+use crate::entry::Entry;
+use crate::txn::{Expected, Operation};
+
+#[derive(Clone, Debug)]
+pub(super) enum Change {
+    Remove,
+    Set(Bytes, Expiry),
+    /// The key keeps its value and revision.
+    Expire(Duration),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Expiry {
+    /// That of the entry that was read; never if there is none.
+    Kept,
+    Never,
+    After(Duration),
+}
+
+impl From<Option<Duration>> for Expiry {
+    fn from(ttl: Option<Duration>) -> Self {
+        ttl.map_or(Self::Kept, Self::After)
+    }
+}
+
+/// Adds the condition that a key still is as it was read.
+pub(super) fn add_read(changes: &mut MapChanges, key: &Bytes, read: Option<&Entry>) {
+    let expected = read.map_or(Expected::Absent, |entry| Expected::Revision(entry.revision));
+    changes.conditions.push(expected.into_proto(key.clone()));
+}
+
+pub(super) fn add_change(changes: &mut MapChanges, key: &Bytes, read: Option<&Entry>, change: Change) {
+    let (key, mut kept_ms) = (key.clone(), None);
+    let operation = match change {
+        Change::Remove => Operation::delete(key.clone()),
+        Change::Expire(ttl) => Operation::extend(key.clone(), ttl),
+        Change::Set(value, Expiry::After(ttl)) => Operation::put_with_ttl(key.clone(), value, ttl),
+        Change::Set(value, expiry) => {
+            if let (Some(read), Expiry::Kept) = (read, expiry) {
+                // A new expiry time leaves the revision as it is.
+                changes.conditions.push(Expected::ExpiresAt(read.expires_at_ms).into_proto(key.clone()));
+                kept_ms = read.expires_at_ms;
+            }
+            Operation::put(key.clone(), value)
+        }
+    };
+    changes.then.push(operation.into_proto());
+    changes.then.extend(kept_ms.map(|time_ms| Operation::expire_at(key, time_ms).into_proto()));
+}

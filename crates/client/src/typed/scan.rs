@@ -1,0 +1,170 @@
+//! Scans of a typed map, with options.
+
+use std::fmt;
+
+use bytes::Bytes;
+use futures::{StreamExt, TryStreamExt, stream};
+
+use super::iter::Iter;
+use super::range::StoredRange;
+use super::{AsKey, Key, KeyRange, Map, MapError};
+use crate::entry::Entry;
+use crate::scan::end_of_prefix;
+
+/// Selects entries of a [`Map`]. Created by [`Map::scan`].
+///
+/// ```no_run
+/// # async fn example(orders: raftmap_client::Map<u64, String>) -> Result<(), raftmap_client::MapError> {
+/// let last = orders.scan().range(..100).reverse().limit(1).iter().try_next().await?;
+/// # Ok(()) }
+/// ```
+#[must_use = "call `iter`, `keys` or `count`"]
+pub struct Scan<K, V> {
+    map: Map<K, V>,
+    /// `None` if it is empty.
+    range: Option<StoredRange>,
+    /// 0: none.
+    limit: u32,
+    is_reversed: bool,
+    resumes: bool,
+}
+
+impl<K: Key, V: 'static> Map<K, V> {
+    /// Returns all entries in key order, from one revision. They are loaded as you read them, at any pace.
+    ///
+    /// ```no_run
+    /// # async fn example(stock: raftmap_client::Map<String, u32>) -> Result<(), raftmap_client::MapError> {
+    /// let mut entries = stock.iter();
+    /// while let Some((name, count)) = entries.try_next().await? {
+    ///     println!("{count} {name}");
+    /// }
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// If the server fails meanwhile, so does the iteration, unless you use [`Scan::resume`].
+    pub fn iter(&self) -> Iter<(K, V)> {
+        self.scan().iter()
+    }
+
+    /// Like [`Self::iter`], for a range of keys, such as `"a".."c"` or `100..`.
+    pub fn range(&self, range: impl KeyRange<K>) -> Iter<(K, V)> {
+        self.scan().range(range).iter()
+    }
+
+    /// Like [`Self::iter`], without the values.
+    pub fn keys(&self) -> Iter<K> {
+        self.scan().keys()
+    }
+
+    /// Like [`Self::iter`], with options: a range, a prefix, the reverse order, a limit.
+    pub fn scan(&self) -> Scan<K, V> {
+        Scan {
+            map: self.clone(),
+            range: Some(StoredRange::default()),
+            limit: 0,
+            is_reversed: false,
+            resumes: false,
+        }
+    }
+
+    /// Returns the number of keys, of any type. The server counts them.
+    pub async fn len(&self) -> Result<usize, MapError> {
+        self.scan().count().await
+    }
+
+    /// Returns whether the map has no keys.
+    pub async fn is_empty(&self) -> Result<bool, MapError> {
+        Ok(self.scan().limit(1).count().await? == 0)
+    }
+}
+
+impl<V: 'static> Scan<String, V> {
+    /// Selects only the keys that begin with `prefix`.
+    pub fn prefix(self, prefix: impl AsKey<String>) -> Self {
+        self.with_prefix(prefix.to_stored())
+    }
+}
+
+impl<V: 'static> Scan<Vec<u8>, V> {
+    /// Selects only the keys that begin with `prefix`.
+    pub fn prefix(self, prefix: impl AsKey<Vec<u8>>) -> Self {
+        self.with_prefix(prefix.to_stored())
+    }
+}
+
+impl<K: Key, V: 'static> Scan<K, V> {
+    /// Selects only the keys in a range, such as `"a".."c"` or `100..`.
+    pub fn range(self, range: impl KeyRange<K>) -> Self {
+        self.within(StoredRange::of(&range))
+    }
+
+    /// Returns the entries in descending key order.
+    pub fn reverse(self) -> Self {
+        Self { is_reversed: true, ..self }
+    }
+
+    /// Returns at most this many entries.
+    pub fn limit(self, entries: usize) -> Self {
+        Self { limit: u32::try_from(entries).unwrap_or(0), range: self.range.filter(|_| entries > 0), ..self }
+    }
+
+    /// If the server fails, continues after the last key at another one. The rest is then from a later revision.
+    pub fn resume(self) -> Self {
+        Self { resumes: true, ..self }
+    }
+
+    /// Returns the entries.
+    pub fn iter(self) -> Iter<(K, V)> {
+        self.read(false, Map::decode_both)
+    }
+
+    /// Returns the keys.
+    pub fn keys(self) -> Iter<K> {
+        self.read(true, Map::decode_key)
+    }
+
+    /// Returns the number of keys, of any type. The server counts them.
+    pub async fn count(self) -> Result<usize, MapError> {
+        let Some(range) = self.range.clone() else { return Ok(0) };
+        Ok(usize::try_from(self.of_bytes(range).count().await?.keys).unwrap_or(usize::MAX))
+    }
+
+    fn with_prefix(self, prefix: Vec<u8>) -> Self {
+        let end = end_of_prefix(&prefix).unwrap_or_default();
+        self.within(Some(StoredRange { start: Bytes::from(prefix), end }))
+    }
+
+    fn within(self, other: Option<StoredRange>) -> Self {
+        Self { range: self.range.zip(other).and_then(|(own, other)| own.intersection(other)), ..self }
+    }
+
+    fn of_bytes(&self, StoredRange { start, end }: StoredRange) -> crate::scan::Scan<'_> {
+        let scan = self.map.client.scan().start(start).end(end).limit(self.limit);
+        let scan = if self.is_reversed { scan.reverse() } else { scan };
+        if self.resumes { scan.resume() } else { scan }
+    }
+
+    fn read<T: 'static>(
+        self,
+        keys_only: bool,
+        decode: fn(&Map<K, V>, &Entry) -> Result<T, MapError>,
+    ) -> Iter<T> {
+        let map = self.map.clone();
+        let opened = stream::iter(self.range.clone().map(|range| (self, range))).then(
+            move |(scan, range)| async move {
+                let scan = scan.of_bytes(range).for_single_entries();
+                if keys_only { scan.keys_only() } else { scan }
+                    .open_in_turn()
+                    .await
+                    .map(|pages| pages.entries())
+            },
+        );
+        Iter(opened.try_flatten().map(move |entry| decode(&map, &entry?)).boxed())
+    }
+}
+
+impl<K, V> fmt::Debug for Scan<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Scan").field("map", &self.map).finish_non_exhaustive()
+    }
+}

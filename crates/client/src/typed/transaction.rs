@@ -1,0 +1,310 @@
+//! One attempt of a transaction over several maps: what its closure has read, and wants to write.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftmap_proto::v1::MapChanges;
+use tokio::time::Instant;
+
+use super::changes::{Change, Expiry, add_change, add_read};
+use super::error::invalid;
+use super::{AsKey, Key, Map, MapError};
+use crate::client::Client;
+use crate::entry::Entry;
+use crate::error::{Cause, Error};
+use crate::several_maps::Snapshot;
+use crate::turns::Name;
+
+/// The default limit of a response. Beyond it, all keys are read together at once, as after a conflict. Otherwise a
+/// transaction that is too large would fail only while others write.
+const UNCHECKED_BYTES_MAX: usize = 4 << 20;
+
+/// The reads and writes of [`Client::transaction`]. Reads see the state at one revision, and the transaction's own
+/// writes. Writes are sent when its closure returns.
+///
+/// A key that was read and is then set keeps its expiry time, and the fields that its type does not know. A key that is
+/// set without a read is replaced, as by [`Map::insert`].
+///
+/// Return the errors of its methods from the closure. One of them starts the next attempt after a conflict.
+#[derive(Clone)]
+pub struct Transaction(Arc<Shared>);
+
+struct Shared {
+    client: Client,
+    deadline: Instant,
+    state: Mutex<State>,
+    /// Each read must be checked against all earlier ones.
+    reading: tokio::sync::Mutex<()>,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    /// The revision at which all of `known` held.
+    revision: Option<u64>,
+    /// Includes keys that only earlier attempts have asked for.
+    known: BTreeMap<Name, Known>,
+    changes: BTreeMap<Name, Change>,
+    pub(super) interruption: Option<Interruption>,
+    has_ended: bool,
+}
+
+struct Known {
+    entry: Option<Entry>,
+    is_read: bool,
+}
+
+/// Why the result of a closure does not count.
+#[derive(Clone)]
+pub(super) enum Interruption {
+    /// With the keys that it was about to read.
+    Conflict(Vec<Name>),
+    Failed(Error),
+}
+
+impl Transaction {
+    /// `earlier` has the keys of earlier attempts.
+    pub(super) fn new(client: Client, deadline: Instant, earlier: Option<(&[Name], Snapshot)>) -> Self {
+        let mut state = State::default();
+        if let Some((names, Snapshot { revision, entries, .. })) = earlier {
+            let known = entries.into_iter().map(|entry| Known { entry, is_read: false });
+            (state.revision, state.known) = (Some(revision), names.iter().cloned().zip(known).collect());
+        }
+        Self(Arc::new(Shared {
+            client,
+            deadline,
+            state: Mutex::new(state),
+            reading: tokio::sync::Mutex::default(),
+        }))
+    }
+
+    pub(super) fn end(&self) -> State {
+        std::mem::replace(&mut *self.lock(), State { has_ended: true, ..State::default() })
+    }
+
+    /// Returns the value of `key`, or `None` if it is absent.
+    pub async fn get<K: Key, V: 'static>(
+        &self,
+        map: &Map<K, V>,
+        key: impl AsKey<K>,
+    ) -> Result<Option<V>, MapError> {
+        let name = map.name(key.to_stored().into());
+        let stored = self.values(&map.client, std::slice::from_ref(&name)).await?.pop().flatten();
+        stored.map(|stored| map.decode_value(&name.1, &stored)).transpose()
+    }
+
+    /// Like [`Self::get`] for each key, with one request.
+    pub async fn get_many<K: Key, V: 'static>(
+        &self,
+        map: &Map<K, V>,
+        keys: impl IntoIterator<Item = impl AsKey<K>>,
+    ) -> Result<Vec<Option<V>>, MapError> {
+        let names: Vec<_> = keys.into_iter().map(|key| map.name(key.to_stored().into())).collect();
+        let values = self.values(&map.client, &names).await?.into_iter().zip(&names);
+        values
+            .map(|(stored, (_, key))| stored.map(|stored| map.decode_value(key, &stored)).transpose())
+            .collect()
+    }
+
+    /// Sets the value of `key`.
+    pub fn insert<K: Key, V: 'static>(
+        &self,
+        map: &Map<K, V>,
+        key: impl AsKey<K>,
+        value: &V,
+    ) -> Result<(), MapError> {
+        self.set(map, key.to_stored().into(), value, None)
+    }
+
+    /// Like [`Self::insert`], for a key that expires `ttl` after the commit.
+    pub fn insert_with_ttl<K: Key, V: 'static>(
+        &self,
+        map: &Map<K, V>,
+        key: impl AsKey<K>,
+        value: &V,
+        ttl: Duration,
+    ) -> Result<(), MapError> {
+        self.set(map, key.to_stored().into(), value, Some(ttl))
+    }
+
+    /// Removes `key`, without reading it.
+    pub fn remove<K: Key, V: 'static>(&self, map: &Map<K, V>, key: impl AsKey<K>) -> Result<(), MapError> {
+        self.state(&map.client)?.changes.insert(map.name(key.to_stored().into()), Change::Remove);
+        Ok(())
+    }
+
+    /// Makes `key` expire `ttl` after the commit. Returns whether it is present.
+    pub async fn expire<K: Key, V: 'static>(
+        &self,
+        map: &Map<K, V>,
+        key: impl AsKey<K>,
+        ttl: Duration,
+    ) -> Result<bool, MapError> {
+        let name = map.name(key.to_stored().into());
+        let is_present =
+            self.values(&map.client, std::slice::from_ref(&name)).await?.pop().flatten().is_some();
+        let mut state = self.state(&map.client)?;
+        match state.changes.get_mut(&name) {
+            Some(Change::Set(_, expiry)) => *expiry = Expiry::After(ttl),
+            Some(Change::Remove) => {}
+            _ if is_present => drop(state.changes.insert(name, Change::Expire(ttl))),
+            _ => {}
+        }
+        Ok(is_present)
+    }
+
+    fn set<K: Key, V: 'static>(
+        &self,
+        map: &Map<K, V>,
+        key: Bytes,
+        value: &V,
+        ttl: Option<Duration>,
+    ) -> Result<(), MapError> {
+        let (name, mut state) = (map.name(key), self.state(&map.client)?);
+        let read = state.read_entry(&name).map(|entry| &entry.value);
+        let (stored, expiry) = match state.changes.get(&name) {
+            Some(Change::Remove) => (None, Expiry::Never),
+            Some(Change::Set(stored, expiry)) => (Some(stored), *expiry),
+            Some(Change::Expire(ttl)) => (read, Expiry::After(*ttl)),
+            None => (read, Expiry::Kept),
+        };
+        let value = map.encode_over(&name.1, stored, value)?;
+        state.changes.insert(name, Change::Set(value, ttl.map_or(expiry, Expiry::After)));
+        Ok(())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The state, if this attempt can continue with a map of this client.
+    fn state(&self, of_map: &Client) -> Result<MutexGuard<'_, State>, MapError> {
+        if !self.0.client.shares_connections_with(of_map) {
+            return Err(invalid("this map belongs to another client than the transaction".to_owned()));
+        }
+        let state = self.lock();
+        match &state.interruption {
+            _ if state.has_ended => {
+                Err(invalid("this transaction has ended: use it only in its closure".to_owned()))
+            }
+            Some(Interruption::Failed(error)) => Err(error.clone().into()),
+            Some(Interruption::Conflict(_)) => {
+                let reason = "another client has changed a key that this transaction has read; it runs again"
+                    .to_owned();
+                Err(Error::NotApplied(Box::new(Cause { reason, ..Cause::default() })).into())
+            }
+            None => Ok(state),
+        }
+    }
+
+    /// The values of keys of one map.
+    async fn values(&self, of_map: &Client, names: &[Name]) -> Result<Vec<Option<Bytes>>, MapError> {
+        let _reading = self.0.reading.lock().await;
+        let mut missing: Vec<_> = {
+            let state = self.state(of_map)?;
+            names.iter().filter(|name| state.value(name).is_none()).cloned().collect()
+        };
+        missing.sort_unstable();
+        missing.dedup();
+        if !missing.is_empty()
+            && let Err(interruption) = self.load(missing).await
+        {
+            self.lock().interruption = Some(interruption);
+        }
+        let mut state = self.state(of_map)?;
+        Ok(names.iter().map(|name| state.read(name)).collect())
+    }
+
+    /// Adds keys of one map to those that are known, if all fit together.
+    async fn load(&self, missing: Vec<Name>) -> Result<(), Interruption> {
+        let Shared { client, deadline, .. } = &*self.0;
+        let left = || deadline.saturating_duration_since(Instant::now());
+        let map = client.map(&missing[0].0);
+        let get = map.get_many(missing.iter().map(|(_, key)| key.clone())).timeout(left());
+        let got = get.await.map_err(Interruption::Failed)?;
+        let mut all: Vec<_> = {
+            let mut state = self.lock();
+            let revision = *state.revision.get_or_insert(got.revision);
+            // An absent key may have been removed since.
+            let was_there =
+                |entry: &Option<Entry>| entry.as_ref().is_some_and(|entry| entry.revision <= revision);
+            let read = state.known.values().map(|known| &known.entry).chain(&got.entries).flatten();
+            let is_small =
+                read.map(|entry| entry.key.len() + entry.value.len()).sum::<usize>() <= UNCHECKED_BYTES_MAX;
+            if is_small && (got.revision == revision || got.entries.iter().all(was_there)) {
+                let known = got.entries.into_iter().map(|entry| Known { entry, is_read: false });
+                state.known.extend(missing.into_iter().zip(known));
+                return Ok(());
+            }
+            state.known.keys().chain(&missing).cloned().collect()
+        };
+        all.sort_unstable();
+        let snapshot = client.get_from_maps(&all, false, left()).await.map_err(Interruption::Failed)?;
+        let mut state = self.lock();
+        for (name, entry) in all.into_iter().zip(snapshot.entries) {
+            let known = state.known.entry(name).or_insert(Known { entry: None, is_read: false });
+            let revision_of = |entry: &Option<Entry>| entry.as_ref().map(|entry| entry.revision);
+            if known.is_read && revision_of(&known.entry) != revision_of(&entry) {
+                return Err(Interruption::Conflict(missing));
+            }
+            known.entry = entry;
+        }
+        state.revision = Some(snapshot.revision);
+        Ok(())
+    }
+}
+
+impl State {
+    /// `None` if the key must be loaded.
+    fn value(&self, name: &Name) -> Option<Option<&Bytes>> {
+        match self.changes.get(name) {
+            Some(Change::Remove) => Some(None),
+            Some(Change::Set(value, _)) => Some(Some(value)),
+            _ => self.known.get(name).map(|known| known.entry.as_ref().map(|entry| &entry.value)),
+        }
+    }
+
+    /// Like [`Self::value`], and makes the commit depend on the key, unless the transaction has written it.
+    fn read(&mut self, name: &Name) -> Option<Bytes> {
+        if let Some(known) = self.known.get_mut(name).filter(|_| !self.changes.contains_key(name)) {
+            known.is_read = true;
+        }
+        self.value(name).flatten().cloned()
+    }
+
+    fn read_entry(&self, name: &Name) -> Option<&Entry> {
+        self.known.get(name).filter(|known| known.is_read)?.entry.as_ref()
+    }
+
+    /// The keys that the closure has read, or has tried to, in order.
+    pub(super) fn read_names(&self) -> Vec<Name> {
+        let mut names: Vec<_> =
+            self.known.iter().filter(|(_, it)| it.is_read).map(|(name, _)| name.clone()).collect();
+        if let Some(Interruption::Conflict(missing)) = &self.interruption {
+            names.extend_from_slice(missing);
+            names.sort_unstable();
+        }
+        names
+    }
+
+    /// The commit; `None` if nothing is to be written.
+    pub(super) fn to_commit(&self) -> Option<Vec<MapChanges>> {
+        let mut maps = BTreeMap::<&str, MapChanges>::new();
+        for ((map, key), Known { entry, .. }) in self.known.iter().filter(|(_, known)| known.is_read) {
+            add_read(maps.entry(map).or_default(), key, entry.as_ref());
+        }
+        for (name, change) in &self.changes {
+            add_change(maps.entry(&name.0).or_default(), &name.1, self.read_entry(name), change.clone());
+        }
+        let named = maps.into_iter().map(|(map, changes)| MapChanges { map: map.to_owned(), ..changes });
+        (!self.changes.is_empty()).then(|| named.collect())
+    }
+}
+
+impl fmt::Debug for Transaction {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Transaction").finish_non_exhaustive()
+    }
+}
