@@ -5,7 +5,9 @@
 
 #[doc(hidden)]
 pub mod collections;
+mod cursor;
 mod failure;
+pub(crate) mod map_txns;
 
 use std::future::Future;
 use std::pin::Pin;
@@ -21,12 +23,17 @@ use raftmap_state::internal::check_headers;
 use raftmap_state::validate::{InvalidRequest, RequestLimits};
 use raftmap_state::versioned::Import;
 use raftmap_state::{
-    Answer, Delete, DeleteAnswer, Get, GetAnswer, LEVEL, MapName, MemberAddress, Put, PutAnswer, Scan,
-    ScanAnswer, SessionId, SessionOpened, SessionTag, TraceContext, Txn, TxnAnswer, Watch, WatchPage,
-    Watcher, WriteRequest,
+    Answer, Delete, DeleteAnswer, Get, GetAnswer, LEVEL, MapName, MemberAddress, Put, PutAnswer, Scan, Scope,
+    SessionId, SessionOpened, SessionTag, TraceContext, Txn, TxnAnswer, Watch, WatchPage, Watcher,
+    WriteRequest,
 };
 use tokio::sync::watch;
 
+use self::map_txns::{MultiCommit, MultiGet, MultiGetAnswer};
+
+#[doc(hidden)]
+pub use cursor::Cursor;
+pub use cursor::ScanPage;
 pub use failure::{Code, Failure, FailureOutcome, by_deadline};
 
 /// The request ID, deadline and trace of a request.
@@ -260,15 +267,6 @@ impl Checked<ScanInput> {
     }
 }
 
-/// One page of a scan.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ScanPage {
-    /// The entries, and whether the range contains more.
-    pub answer: ScanAnswer,
-    /// Whether this is the last page, because the end of the range or the scan's limit is reached.
-    pub last: bool,
-}
-
 /// The pages of a scan, all read at one revision. The stream ends after the last page or a failure.
 pub type ScanPages = Pin<Box<dyn Stream<Item = Result<ScanPage, Failure>> + Send>>;
 
@@ -382,6 +380,40 @@ pub trait ReadAndWrite: Send + Sync + 'static {
         _elements: Vec<v1::KeyRange>,
     ) -> impl Future<Output = Result<v1::PreviewResponse, Failure>> + Send {
         async { Err(Failure::not_applied(Code::Unsupported, "this server has no previews")) }
+    }
+
+    /// `Transactions/Get`, or `Hold` for the keys of `held`.
+    #[doc(hidden)]
+    fn submit_multi_get(
+        &self,
+        _get: MultiGet,
+        _held: Scope,
+        _call: Call,
+    ) -> impl Future<Output = Result<MultiGetAnswer, Failure>> + Send {
+        async {
+            Err(Failure::not_applied(Code::Unsupported, "this server has no transactions over several maps"))
+        }
+    }
+
+    /// `Transactions/Commit`.
+    #[doc(hidden)]
+    fn submit_multi_commit(
+        &self,
+        _commit: MultiCommit,
+        _call: Call,
+    ) -> impl Future<Output = Result<TxnAnswer, Failure>> + Send {
+        async {
+            Err(Failure::not_applied(Code::Unsupported, "this server has no transactions over several maps"))
+        }
+    }
+
+    /// Like [`Self::submit_scan`], but the caller chooses the size of each page.
+    #[doc(hidden)]
+    fn open_cursor(
+        &self,
+        _scan: Checked<ScanInput>,
+    ) -> impl Future<Output = Result<Box<dyn Cursor>, Failure>> + Send {
+        async { Err(Failure::not_applied(Code::Unsupported, "this server has no cursors")) }
     }
 
     /// `Contents/Summary`.

@@ -4,26 +4,26 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::stream;
 use raftmap_proto::v1;
 use raftmap_raft::LogIndex;
 use raftmap_replica::{Failure as ReplicaFailure, Reason, Request, RequestKind, Unready};
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::versioned::{self, Import};
 use raftmap_state::{
-    Answer, GetAnswer, LEVEL_FIRST, MapName, ReadError, ScanCursor, SessionId, SessionOpened, StateError,
-    Watcher, Write,
+    Answer, GetAnswer, LEVEL_FIRST, MapName, ReadError, Scope, SessionId, SessionOpened, StateError,
+    TxnAnswer, Watcher, Write,
 };
 use tokio::sync::{oneshot, watch};
 
 use super::Node;
+use crate::api::map_txns::{MultiCommit, MultiGet, MultiGetAnswer};
 use crate::api::{
-    Backup, Call, Checked, Code, Consistency, Failure, FailureOutcome, GetValueInput, MapsView,
-    MembersChange, ReadAndWrite, ReadOptions, ScanInput, ScanPage, ScanPages, WatchPages, WriteInput,
+    Backup, Call, Checked, Code, Consistency, Cursor, Failure, FailureOutcome, GetValueInput, MapsView,
+    MembersChange, ReadAndWrite, ReadOptions, ScanInput, ScanPages, WatchPages, WriteInput,
     random_session_id,
 };
 use crate::memory;
-use crate::runtime::{Callback, NodeError, Reply, StateHandle};
+use crate::runtime::{Callback, NodeError, Reply};
 
 /// The snapshots of slow scans may keep this part of the memory.
 const VIEWS_MEMORY_DIVISOR: usize = 6;
@@ -108,29 +108,30 @@ impl ReadAndWrite for Node {
     }
 
     async fn submit_scan(&self, scan: Checked<ScanInput>) -> Result<ScanPages, Failure> {
+        let sizes = std::iter::repeat(scan.input().page_bytes_max);
+        Ok(Box::pin(self.open_cursor(scan).await?.pages(sizes)))
+    }
+
+    async fn open_cursor(&self, scan: Checked<ScanInput>) -> Result<Box<dyn Cursor>, Failure> {
         let (map, has_elements) = (scan.map().clone(), scan.has_elements());
-        let ScanInput { scan, page_bytes_max, options, call } = scan.into_inner();
+        let ScanInput { scan, options, call, .. } = scan.into_inner();
         self.await_readable(options, call).await?;
-        let state = self.shared.state.get();
-        let held = Arc::clone(&state);
-        let cursor = self.blocking(move || match has_elements {
-            true => state.reader.scan_with_elements(&map, &scan),
-            false => state.reader.scan_map(&map, &scan),
-        });
-        let cursor = cursor.await?.map_err(|error| self.state_failed(error))?;
+        let cursor = self.cursor(map, scan, has_elements).await?;
         self.shared.meters.count_read();
-        let page_bytes_max = u64::from(page_bytes_max);
-        let pages = Pages { node: self.clone(), state: held, page_bytes_max };
-        Ok(Box::pin(stream::unfold(Some((pages, cursor)), |state| async move {
-            let (pages, cursor) = state?;
-            Some(match pages.next(cursor).await {
-                Ok((page, cursor)) => {
-                    let rest = (!page.last).then_some((pages, cursor));
-                    (Ok(page), rest)
-                }
-                Err(failure) => (Err(failure), None),
-            })
-        })))
+        Ok(Box::new(cursor))
+    }
+
+    async fn submit_multi_get(
+        &self,
+        get: MultiGet,
+        held: Scope,
+        call: Call,
+    ) -> Result<MultiGetAnswer, Failure> {
+        self.get_from_maps(get, held, call).await
+    }
+
+    async fn submit_multi_commit(&self, commit: MultiCommit, call: Call) -> Result<TxnAnswer, Failure> {
+        self.commit_to_maps(commit, call).await
     }
 
     async fn maps(&self, call: Call) -> Result<Vec<MapName>, Failure> {
@@ -254,29 +255,6 @@ impl ReadAndWrite for Node {
     }
 }
 
-/// The pages of one scan.
-struct Pages {
-    node: Node,
-    /// Keeps the files until the scan ends, even if a snapshot replaces the state.
-    state: Arc<StateHandle>,
-    page_bytes_max: u64,
-}
-
-impl Pages {
-    /// Reads the next page on a thread that may block.
-    async fn next(&self, mut cursor: ScanCursor) -> Result<(ScanPage, ScanCursor), Failure> {
-        let page_bytes_max = self.page_bytes_max;
-        let read = move || (cursor.next_page(page_bytes_max), cursor);
-        let (answer, cursor) = self.node.blocking(read).await?;
-        let answer = answer.map_err(|error| self.node.state_failed(error))?;
-        if !self.state.is_readable() {
-            let reason = "this server's data may be wrong; scan again on another server";
-            return Err(Failure::not_applied(Code::NodeUnfit, reason));
-        }
-        Ok((ScanPage { answer, last: cursor.is_done() }, cursor))
-    }
-}
-
 impl Node {
     pub(super) async fn write(&self, kind: RequestKind, call: Call) -> Result<Answer, Failure> {
         let (write, guard) = match kind {
@@ -307,7 +285,7 @@ impl Node {
         answer.map_err(|failure| self.failure(failure))
     }
 
-    fn finish_read(&self, read: Result<GetAnswer, ReadError>) -> Result<GetAnswer, Failure> {
+    pub(super) fn finish_read(&self, read: Result<GetAnswer, ReadError>) -> Result<GetAnswer, Failure> {
         if read.is_ok() {
             self.shared.meters.count_read();
         }

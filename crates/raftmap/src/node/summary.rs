@@ -1,14 +1,13 @@
 //! Says what a server stores, for `raftmap status`, `top` and the console.
 //!
-//! Ordinary maps have no counter of their keys: it would cost each put a read. So the keys are counted in the
-//! background, only while somebody asks, and in at most a fiftieth of the time.
+//! A count reads all keys. So it runs in the background, only while somebody asks, and in at most a fiftieth of the
+//! time.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use raftmap_proto::v1;
 use raftmap_raft::LogIndex;
-use raftmap_state::{MapName, Scan, StateError};
 
 use super::Node;
 use super::describe::millis;
@@ -20,13 +19,10 @@ const PAUSE_FACTOR: u32 = 50;
 const CHEAP: Duration = Duration::from_millis(20);
 /// How long a call waits for a count or a measurement that it has started.
 const WAIT: Duration = Duration::from_millis(500);
-/// Each page has a view of its own, so that a long count keeps no old data.
-const PAGE_KEYS: u32 = 10_000;
-const PAGE_BYTES: u64 = 1 << 20;
 
 impl Node {
     pub(super) async fn summarize(&self, applied: LogIndex) -> v1::SummaryResponse {
-        let (count, bytes) = tokio::join!(self.count_keys(applied), self.shared.directory_size.bytes(WAIT));
+        let (count, bytes) = tokio::join!(self.tally_keys(applied), self.shared.directory_size.bytes(WAIT));
         let age = |count: Count<Keys>| {
             if count.value.applied == applied { Duration::ZERO } else { count.began.elapsed() }
         };
@@ -43,7 +39,7 @@ impl Node {
         }
     }
 
-    async fn count_keys(&self, applied: LogIndex) -> Option<Count<Keys>> {
+    async fn tally_keys(&self, applied: LogIndex) -> Option<Count<Keys>> {
         let (counter, state) = (&self.shared.key_counter, self.shared.state.get());
         if !state.is_readable() {
             return None;
@@ -61,26 +57,11 @@ impl Node {
 
     /// `None` if a read has failed, or the node has stopped.
     async fn count_all(&self, state: Arc<StateHandle>) -> Option<u64> {
-        let held = Arc::clone(&state);
-        let maps = self.blocking(move || held.reader.maps()).await.ok()?;
+        let maps = self.blocking(move || state.reader.maps()).await.ok()?;
         let mut keys = 0;
         for map in maps.map_err(|error| self.state_failed(error)).ok()? {
-            let mut next = Some(Scan { limit: PAGE_KEYS, keys_only: true, ..Scan::default() });
-            while let Some(scan) = next.filter(|_| !self.is_shut_down()) {
-                let (state, map) = (Arc::clone(&state), map.clone());
-                let page = self.blocking(move || count_page(&state, &map, scan)).await.ok()?;
-                let (counted, rest) = page.map_err(|error| self.state_failed(error)).ok()?;
-                (keys, next) = (keys + counted, rest);
-            }
+            keys += self.count_local_keys(map).await.ok()?.keys;
         }
-        (!self.is_shut_down()).then_some(keys)
+        Some(keys)
     }
-}
-
-/// Returns the number of keys in the first page of `scan`, and the scan of the rest.
-fn count_page(state: &StateHandle, map: &MapName, scan: Scan) -> Result<(u64, Option<Scan>), StateError> {
-    let page = state.reader.scan_map(map, &scan)?.next_page(PAGE_BYTES)?;
-    let last = page.records.last().filter(|_| page.more);
-    let rest = last.map(|last| Scan { start: [&last.key[..], &[0]].concat().into(), ..scan });
-    Ok((page.records.len() as u64, rest))
 }

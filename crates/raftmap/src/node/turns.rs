@@ -14,7 +14,7 @@ use tracing::warn;
 use super::Node;
 use super::large_writes::call;
 use super::own_writes::Retries;
-use crate::api::{Code, Failure, FailureOutcome};
+use crate::api::{Call, Code, Failure, FailureOutcome};
 use crate::random::random_u64;
 
 const SILENCE_MAX: Duration = Duration::from_millis(TURN_SILENCE_MS_MAX);
@@ -39,12 +39,8 @@ impl Node {
     /// Fails as a put does, but never with an unknown outcome.
     #[doc(hidden)]
     pub async fn take_turn(&self, scope: Scope, timeout: Duration) -> Result<(HeldTurn, LogIndex), Failure> {
-        let reason = |error| format!("this server cannot read random numbers: {error}");
-        let id = TurnId(random_u64().map_err(|error| Failure::not_applied(Code::NodeUnfit, reason(error)))?);
-        // First, so that the turn also ends if only the response is lost.
-        let mut turn = HeldTurn { node: self.clone(), id, has_ended: false.into(), continuing: None };
-        let revision = self.step_turn(id, TurnStep::Begin(scope), timeout).await?;
-        let node = self.clone();
+        let (mut turn, revision) = self.begin_turn(scope, call(timeout)).await?;
+        let (node, id) = (self.clone(), turn.id);
         turn.continuing = Some(AbortOnDropHandle::new(tokio::spawn(async move {
             for nth in 1.. {
                 sleep(SILENCE_MAX / SIGNS_OF_LIFE).await;
@@ -54,15 +50,31 @@ impl Node {
                          writes to its keys wait, and no key expires until it ends"
                     );
                 }
-                drop(node.step_turn(id, TurnStep::Continue, SILENCE_MAX).await);
+                drop(node.step_turn(id, TurnStep::Continue, call(SILENCE_MAX)).await);
             }
         })));
         Ok((turn, revision))
     }
 
+    /// Like [`Self::take_turn`], but nothing continues the turn, so the leader ends it after [`SILENCE_MAX`].
+    pub(super) async fn begin_turn(&self, scope: Scope, call: Call) -> Result<(HeldTurn, LogIndex), Failure> {
+        let reason = |error| format!("this server cannot read random numbers: {error}");
+        let random = random_u64().map_err(|error| Failure::not_applied(Code::NodeUnfit, reason(error)))?;
+        // For clients, 0 stands for no turn.
+        let id = TurnId(random.max(1));
+        // First, so that the turn also ends if only the response is lost.
+        let turn = HeldTurn { node: self.clone(), id, has_ended: false.into(), continuing: None };
+        Ok((turn, self.step_turn(id, TurnStep::Begin(scope), call).await?))
+    }
+
     /// Sends an empty commit. It needs no session, since a copy of it changes no key.
-    async fn step_turn(&self, id: TurnId, step: TurnStep, timeout: Duration) -> Result<LogIndex, Failure> {
-        let (mut txn, call) = (PackedTxn::default(), call(timeout));
+    pub(super) async fn step_turn(
+        &self,
+        id: TurnId,
+        step: TurnStep,
+        call: Call,
+    ) -> Result<LogIndex, Failure> {
+        let mut txn = PackedTxn::default();
         txn.set_turn(Turn { id, step });
         let commit = Box::new(txn.into_commit(MapName::default())?);
         loop {
@@ -76,6 +88,12 @@ impl Node {
 }
 
 impl HeldTurn {
+    /// Leaves it to a client to end the turn.
+    pub(super) fn hand_over(self) -> TurnId {
+        self.has_ended.store(true, Ordering::Relaxed);
+        self.id
+    }
+
     /// Like [`Node::commit`]. The turn ends with the transaction that `is_last`.
     ///
     /// # Errors
@@ -99,7 +117,7 @@ impl Drop for HeldTurn {
         // Without a runtime, the leader ends the turn once it is silent.
         if let (false, Ok(runtime)) = (*self.has_ended.get_mut(), tokio::runtime::Handle::try_current()) {
             let (node, id) = (self.node.clone(), self.id);
-            runtime.spawn(async move { drop(node.step_turn(id, TurnStep::End, SILENCE_MAX).await) });
+            runtime.spawn(async move { drop(node.step_turn(id, TurnStep::End, call(SILENCE_MAX)).await) });
         }
     }
 }

@@ -2,8 +2,11 @@
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 mod client;
+mod loops;
 mod nodes;
 mod open;
 mod start;
+mod transactions;
 mod typed;
+mod updates;
 mod wait;

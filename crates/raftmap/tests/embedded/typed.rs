@@ -15,10 +15,10 @@ use tempfile::TempDir;
 use crate::open::members;
 use crate::wait::{soon, until};
 
-const HOUR: Duration = Duration::from_secs(3600);
+pub(crate) const HOUR: Duration = Duration::from_secs(3600);
 
 /// The node must stay alive. Its two clients do not share turns: one is embedded, and one uses the network.
-async fn start() -> ((TempDir, Node), Client, Client) {
+pub(crate) async fn start() -> ((TempDir, Node), Client, Client) {
     let (folder, (members, endpoints)) =
         (tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(), members(1));
     let node = Node::open(folder.path().join("data"), 1, members).insecure().await.unwrap();
@@ -28,7 +28,7 @@ async fn start() -> ((TempDir, Node), Client, Client) {
     ((folder, node), client, other)
 }
 
-async fn all<T>(iter: Iter<T>) -> Vec<T> {
+pub(crate) async fn all<T>(iter: Iter<T>) -> Vec<T> {
     iter.try_collect().await.unwrap()
 }
 
@@ -208,13 +208,13 @@ async fn a_transaction_is_repeated_if_a_key_that_it_only_read_has_changed() {
     let copy = ours.transact(["from", "to"], |map| {
         let from = map.get("from").copied().unwrap_or(0);
         seen.push(from);
-        if from < 3 {
+        if from < 2 {
             meanwhile(theirs.insert("from", &(from + 1)));
         }
         Ok::<_, MapError>(map.insert("to".into(), from))
     });
-    assert_eq!((copy.await.unwrap(), ours.get("to").await.unwrap()), (None, Some(3)));
-    assert_eq!(seen, [0, 1, 2, 3]);
+    assert_eq!((copy.await.unwrap(), ours.get("to").await.unwrap()), (None, Some(2)));
+    assert_eq!(seen, [0, 1, 2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

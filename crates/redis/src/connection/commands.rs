@@ -103,6 +103,10 @@ impl Connection<'_> {
                 let filter = KeyFilter { pattern: words.into_iter().next(), kind: None };
                 scan::all_keys(client, &filter, map_rights, self.shared.limits.reply(), &self.claim).await?
             }
+            ConnectionCommand::DbSize if map_rights.read().cover(b"", b"") => {
+                Ok(Reply::Integer(self.map.count_keys().await?.keys.cast_signed()))
+            }
+            // Only the keys that this user may read.
             ConnectionCommand::DbSize => {
                 let mut count = 0;
                 let count_key = |_| {

@@ -18,7 +18,7 @@ use bytes::Bytes;
 use raftmap::ReadAndWrite;
 use raftmap::api::{Call, Consistency, ReadOptions};
 use raftmap::node::{KeyChanges, Node, StateView};
-use raftmap::state::{MapName, Tracked};
+use raftmap::state::{KeyCount, MapName, Tracked};
 use raftmap::users::{MapRights, Rights};
 use raftmap_client::{Client, Code};
 use raftmap_raft::LogIndex;
@@ -242,6 +242,11 @@ impl Map {
             Err(error) if error.cause().code == Some(Code::UNSUPPORTED) => Ok(false),
             pages => Ok(pages?.next_page().await?.is_some_and(|page| !page.entries.is_empty())),
         }
+    }
+
+    pub(crate) async fn count_keys(&self) -> Result<KeyCount, MapError> {
+        let call = Call { request_id: String::new(), deadline: Instant::now() + self.timeout, trace: None };
+        Ok(self.node.count_keys(self.name.clone(), call).await?)
     }
 
     /// Removes all keys at once.

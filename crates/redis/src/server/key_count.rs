@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use raftmap::node::Tally;
-use raftmap_client::Code;
 use tracing::debug;
 
 use crate::map::MapError;
@@ -37,16 +36,7 @@ pub(crate) async fn key_count(counts: &KeyCount, databases: &Databases) -> Vec<D
 async fn count(maps: &Databases) -> Result<Vec<DatabaseKeys>, MapError> {
     let mut databases = Vec::new();
     for map in maps.iter() {
-        let (mut keys, mut expiring) = (0, 0);
-        let mut pages = match map.client.scan().keys_only().await {
-            // Until all servers of the cluster support named maps, there is only the default one.
-            Err(error) if error.cause().code == Some(Code::UNSUPPORTED) => break,
-            pages => pages?,
-        };
-        while let Some(page) = pages.next_page().await? {
-            keys += page.entries.len() as u64;
-            expiring += page.entries.iter().filter(|entry| entry.expires_at_ms.is_some()).count() as u64;
-        }
+        let raftmap::state::KeyCount { keys, expiring, .. } = map.count_keys().await?;
         if keys > 0 {
             databases.push(DatabaseKeys { database: map.database, keys, expiring });
         }

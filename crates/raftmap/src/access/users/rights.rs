@@ -314,7 +314,7 @@ impl MapRights {
         }
     }
 
-    fn check_change(&self, key: &Bytes, returns_previous: bool) -> Result<(), Failure> {
+    pub(crate) fn check_change(&self, key: &Bytes, returns_previous: bool) -> Result<(), Failure> {
         if !self.write.contains(key) {
             return Err(denied("write", key, &self.write));
         }

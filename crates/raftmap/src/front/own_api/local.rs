@@ -9,9 +9,10 @@ use raftmap_proto::v1;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_raft::NodeId;
+use raftmap_state::Scope;
 
-use super::calls::convert;
 use super::calls::convert::Input;
+use super::calls::{convert, convert_maps};
 use super::streams::watch::KEEPALIVE_INTERVAL;
 use crate::api::{Backup, Call, Code, Failure, MembersChange, ReadAndWrite};
 use crate::front::port::arrival::Arrival;
@@ -21,6 +22,7 @@ use crate::runtime::large_answers::uncounted;
 
 /// Maximum size of a page of a scan or a watch. The limit for responses applies too.
 const PAGE_BYTES: u32 = 256 << 10;
+const PAGE_GROWTH: u32 = 8;
 
 /// A node of this process, which may stop.
 pub(crate) trait EmbeddedNode: Send + Sync + 'static {
@@ -103,13 +105,66 @@ impl<E: EmbeddedNode> LocalService for LocalPort<E> {
         request: v1::ScanRequest,
         deadline: Instant,
     ) -> LocalAnswer<'_, LocalMessages<v1::ScanResponse>> {
+        self.read(request, PAGE_BYTES, deadline)
+    }
+
+    fn read(
+        &self,
+        request: v1::ScanRequest,
+        first_page_bytes: u32,
+        deadline: Instant,
+    ) -> LocalAnswer<'_, LocalMessages<v1::ScanResponse>> {
         self.serve(move |node| async move {
             let page_bytes_max = PAGE_BYTES.min(node.limits().answer_bytes_max);
             let input = convert::scan(request, page_bytes_max, &arrival(deadline), node.limits())?;
             let request_id = input.input().call.request_id.clone();
-            let pages = node.submit_scan(input).await?;
+            let grow = move |bytes: &u32| Some(page_bytes_max.min(bytes * PAGE_GROWTH));
+            let sizes = std::iter::successors(Some(first_page_bytes.min(page_bytes_max)), grow);
+            let pages = node.open_cursor(input).await?.pages(sizes);
             let pages = pages.map_ok(move |page| convert::scan_response(request_id.clone(), page));
             Ok(pages.map_err(|failure| status::message(&failure)).boxed())
+        })
+    }
+
+    fn count(
+        &self,
+        request: v1::CountRequest,
+        deadline: Instant,
+    ) -> LocalAnswer<'_, LocalMessages<v1::CountResponse>> {
+        self.serve(move |node| async move {
+            let input = convert::count(request, &arrival(deadline), node.limits())?;
+            let request_id = input.input().call.request_id.clone();
+            let counts = node.open_cursor(input).await?.counts();
+            let counts = counts.map_ok(move |count| convert::count_response(request_id.clone(), count));
+            Ok(counts.map_err(|failure| status::message(&failure)).boxed())
+        })
+    }
+
+    fn get_from_maps(
+        &self,
+        v1::MultiGetRequest { request_id, maps }: v1::MultiGetRequest,
+        holds: bool,
+        deadline: Instant,
+    ) -> LocalAnswer<'_, v1::MultiGetResponse> {
+        self.serve(move |node| async move {
+            let (get, mut held) = (convert_maps::get(maps, node.limits())?, Scope::default());
+            get.gets.iter().filter(|_| holds).for_each(|(map, get)| held.add_keys(map, &get.keys));
+            let answer = node.submit_multi_get(get, held, call(request_id.clone(), deadline)?).await?;
+            Ok(convert_maps::get_response(request_id, answer))
+        })
+    }
+
+    fn commit_to_maps(
+        &self,
+        request: v1::MultiCommitRequest,
+        deadline: Instant,
+    ) -> LocalAnswer<'_, v1::MultiCommitResponse> {
+        self.serve(move |node| async move {
+            let call = call(request.request_id.clone(), deadline)?;
+            let request_id = call.request_id.clone();
+            let answer =
+                node.submit_multi_commit(convert_maps::commit(request, node.limits())?, call).await?;
+            Ok(convert_maps::commit_response(request_id, &answer))
         })
     }
 

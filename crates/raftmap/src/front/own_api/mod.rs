@@ -32,7 +32,7 @@ use self::gate::Gate;
 use self::gate::cluster_check::ClusterCheck;
 use self::services::service::Service;
 use self::services::standard;
-use self::streams::scan;
+use self::streams::{read, scan};
 use super::port::config::ClientPortConfig;
 use super::port::http::encoded::EncodedSizes;
 use super::port::http::handler::Handler;
@@ -73,6 +73,7 @@ fn gate<N: ReadAndWrite>(
         config: Arc::clone(config),
         meters: Arc::clone(meters),
         scans: pools::SNAPSHOTS.add(Budget::new(config.scans_max)),
+        loops: pools::SNAPSHOTS.add(Budget::new(config.scans_max.saturating_mul(read::LOOPS_PER_SCAN))),
         waiting_scans: Arc::new(Semaphore::new(scan::WAITING_MAX)),
         watches: Arc::new(Semaphore::new(config.map_watches_max.min(Semaphore::MAX_PERMITS))),
         watch_budget: pools::watch_budget(),
@@ -84,7 +85,8 @@ fn gate<N: ReadAndWrite>(
     let large_keys =
         Chain(v1::LargeKeysServer::new(calls.clone()), v1::CollectionsServer::new(calls.clone()));
     let contents = Chain(v1::ContentsServer::new(calls.clone()), v1::RevertServer::new(calls.clone()));
-    let rare = Chain(large_keys, Chain(contents, standard));
+    let ranges = Chain(v1::TransactionsServer::new(calls.clone()), v1::RangesServer::new(calls.clone()));
+    let rare = Chain(ranges, Chain(large_keys, Chain(contents, standard)));
     let served = Chain(v1::MapServer::new(calls.clone()), Chain(cluster, Chain(console, rare)));
     let budget = pools::MEMORY.add(Budget::new(config.held_bytes_max));
     Arc::new(Gate::new(served, calls.0, cluster_check, sizes, budget))

@@ -50,7 +50,8 @@ pub struct ClientPortConfig {
     /// Maximum number of concurrent health watches, over all connections. Clients that check health open one for each
     /// connection and service name.
     pub watches_max: usize,
-    /// Time limit for each page of a scan: for the node to read it, and for the client to receive it.
+    /// Time limit for each page of a scan: for the node to read it, and for the client to receive it. A client that
+    /// requests each page may take longer, as long as no other scan needs its place.
     pub scan_stall_timeout: Duration,
     /// Time limit for a backup, whose snapshot keeps old data on disk.
     pub backup_time_max: Duration,

@@ -46,6 +46,10 @@ pub(crate) enum Kind {
     ChangeEtcd,
     Time,
     SwapEtcd,
+    Count,
+    MultiGet,
+    Hold,
+    MultiCommit,
 }
 
 impl Kind {
@@ -66,6 +70,9 @@ impl Kind {
             | Self::Decode
             | Self::Summary
             | Self::Time
+            | Self::Count
+            | Self::MultiGet
+            | Self::Hold
             | Self::Overview => true,
             Self::Put
             | Self::Delete
@@ -80,11 +87,12 @@ impl Kind {
             | Self::Commit
             | Self::ChangeEtcd
             | Self::SwapEtcd
+            | Self::MultiCommit
             | Self::Redis => false,
         }
     }
 
-    const ALL: [Self; 29] = [
+    const ALL: [Self; 33] = [
         Self::Get,
         Self::Put,
         Self::Delete,
@@ -114,6 +122,10 @@ impl Kind {
         Self::ChangeEtcd,
         Self::Time,
         Self::SwapEtcd,
+        Self::Count,
+        Self::MultiGet,
+        Self::Hold,
+        Self::MultiCommit,
     ];
 
     pub(crate) fn name(self) -> &'static str {
@@ -147,6 +159,10 @@ impl Kind {
             Self::ChangeEtcd => "ChangeEtcd",
             Self::Time => "Time",
             Self::SwapEtcd => "SwapEtcd",
+            Self::Count => "Count",
+            Self::MultiGet => "MultiGet",
+            Self::Hold => "Hold",
+            Self::MultiCommit => "MultiCommit",
         }
     }
 }
@@ -268,7 +284,12 @@ impl Meters {
 
 /// The name of the call of raftmap's API at `path`.
 fn call_at(path: &str) -> Option<&'static str> {
-    let (_service, method) = path.strip_prefix("/raftmap.v1.")?.split_once('/')?;
+    let method = match path.strip_prefix("/raftmap.v1.")?.split_once('/')? {
+        ("Ranges", "Read") => Kind::Scan.name(),
+        ("Transactions", "Get") => Kind::MultiGet.name(),
+        ("Transactions", "Commit") => Kind::MultiCommit.name(),
+        (_, method) => method,
+    };
     Kind::ALL.map(Kind::name).into_iter().chain(["Pipeline"]).find(|name| *name == method)
 }
 

@@ -12,13 +12,15 @@ use raftmap_raft::LogIndex;
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::versioned::Import;
 use raftmap_state::{
-    Answer, Get, GetAnswer, LEVEL_FIRST, LEVEL_OF_RANDOM_SESSIONS, MapName, Operation, Refusal,
-    SessionOpened, SessionTag, WriteRequest,
+    Answer, Get, GetAnswer, LEVEL_FIRST, LEVEL_OF_RANDOM_SESSIONS, MapName, Operation, Refusal, Scope,
+    SessionOpened, SessionTag, TxnAnswer, WriteRequest,
 };
 use tracing::debug;
 
+use super::map_rights;
+use crate::api::map_txns::{MultiCommit, MultiGet, MultiGetAnswer};
 use crate::api::{
-    Backup, Call, Checked, Code, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange,
+    Backup, Call, Checked, Code, Cursor, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange,
     ReadAndWrite, ReadOptions, ScanInput, ScanPages, WatchInput, WatchPages, WriteInput, random_session_id,
 };
 use crate::front::port::callers::access::Caller;
@@ -107,13 +109,13 @@ pub(crate) fn filter_response(
     returned: Option<&ReturnedKeys>,
 ) -> Result<Answer, Failure> {
     let Some(ReturnedKeys { map, keys }) = returned else { return Ok(answer) };
-    match caller.rights().and_then(|rights| rights.in_map(map).check_get(keys)) {
-        Ok(()) => Ok(answer),
-        Err(failure) => {
-            let reason = format!("the write was applied, but its response is withheld: {}", failure.reason);
-            Err(Failure { outcome: FailureOutcome::Unknown, reason, ..failure })
-        }
-    }
+    caller.rights().and_then(|rights| rights.in_map(map).check_get(keys)).map_err(withheld)?;
+    Ok(answer)
+}
+
+fn withheld(failure: Failure) -> Failure {
+    let reason = format!("the write was applied, but its response is withheld: {}", failure.reason);
+    Failure { outcome: FailureOutcome::Unknown, reason, ..failure }
 }
 
 /// The keys whose values the response to a write reveals.
@@ -135,20 +137,22 @@ fn returned_keys(request: &WriteRequest) -> Vec<Bytes> {
     }
 }
 
-/// Logs which keys the caller wants to change. Each key gets its own line, since a request may contain thousands.
+/// Each key gets its own line, since a request may contain thousands.
+fn log_change(caller: &Caller, call: &Call, map: &MapName, kind: Kind, key: &Bytes) {
+    debug!(
+        call = kind.name(),
+        request_id = loggable(&call.request_id),
+        %caller,
+        %map,
+        key = %key.escape_ascii(),
+        "write requested"
+    );
+}
+
+/// Logs which keys the caller wants to change.
 fn log_changes(caller: &Caller, write: &Checked<WriteInput>) {
-    let (map, input) = (write.map(), write.input());
-    let log = |kind: Kind, key: &Bytes| {
-        let request_id = &input.call.request_id;
-        debug!(
-            call = kind.name(),
-            request_id = loggable(request_id),
-            %caller,
-            %map,
-            key = %key.escape_ascii(),
-            "write requested"
-        );
-    };
+    let input = write.input();
+    let log = |kind: Kind, key: &Bytes| log_change(caller, &input.call, write.map(), kind, key);
     match &input.request {
         WriteRequest::Put(put) => put.entries.iter().for_each(|entry| log(Kind::Put, &entry.key)),
         WriteRequest::Delete(delete) => delete.keys.iter().for_each(|key| log(Kind::Delete, key)),
@@ -266,6 +270,39 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
         Ok(preview)
     }
 
+    /// If it `holds`, the get first takes a turn for those keys that the caller may write.
+    pub(crate) async fn get_from_maps(
+        &self,
+        get: MultiGet,
+        holds: bool,
+        call: Call,
+    ) -> Result<MultiGetAnswer, Failure> {
+        let (CallerRights { caller, rights }, gets) = (self.caller_rights, get.gets.clone());
+        map_rights::check_gets(rights, &gets)?;
+        let held = if holds { map_rights::writable(rights, &gets) } else { Scope::default() };
+        let answer = self.node.submit_multi_get(get, held, call).await?;
+        map_rights::check_gets(&*caller.rights()?, &gets)?;
+        Ok(answer)
+    }
+
+    pub(crate) async fn commit_to_maps(
+        &self,
+        mut commit: MultiCommit,
+        call: Call,
+    ) -> Result<TxnAnswer, Failure> {
+        let CallerRights { caller, rights } = self.caller_rights;
+        let revealed = map_rights::check_changes(rights, &commit.parts)?;
+        map_rights::check_gets(rights, &revealed)?;
+        for part in &commit.parts {
+            let changes = part.then.iter().filter(|it| !matches!(it, Operation::Get(_)));
+            changes.for_each(|it| log_change(caller, &call, &part.map, Kind::MultiCommit, it.key()));
+        }
+        commit.session = commit.session.map(|tag| self.own_session(tag)).transpose()?;
+        let answer = self.node.submit_multi_commit(commit, call).await?;
+        caller.rights().and_then(|rights| map_rights::check_gets(&rights, &revealed)).map_err(withheld)?;
+        Ok(answer)
+    }
+
     /// Executes a write. A transaction may wait until its conditions hold.
     pub(crate) async fn write(&self, write: Checked<WriteInput>, wait: Duration) -> Result<Answer, Failure> {
         let (write, returned) = self.check_write(write)?;
@@ -329,6 +366,12 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
     pub(crate) async fn scan(&self, input: Checked<ScanInput>) -> Result<ScanPages, Failure> {
         self.caller_rights.rights.in_map(input.map()).check_scan(&input.input().scan)?;
         self.node.submit_scan(input).await
+    }
+
+    /// Check what it returns with [`Caller::check_scan`].
+    pub(crate) async fn cursor(&self, input: Checked<ScanInput>) -> Result<Box<dyn Cursor>, Failure> {
+        self.caller_rights.rights.in_map(input.map()).check_scan(&input.input().scan)?;
+        self.node.open_cursor(input).await
     }
 
     /// Check each page with [`Caller::check_watch`] before it is sent.

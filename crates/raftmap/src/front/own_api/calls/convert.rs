@@ -15,9 +15,10 @@ use raftmap_state::validate::{InvalidRequest, RequestLimits, check_member_addres
 use raftmap_state::versioned::{Import, KeyValue};
 use raftmap_state::{
     AddEntry, Answer, ChangeCause, Condition, Delete, DeleteAnswer, DropMapAnswer, ElementChanges,
-    ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, GetAnswer, KeyRange, MapChange, MapName,
-    MemberAddress, Operation, OperationResult, PublishEntry, Put, PutAnswer, PutEntry, Record, RenameEntry,
-    Scan, SessionId, SessionOpened, SessionTag, Txn, TxnAnswer, Watch, WatchFrom, WatchPage, WriteRequest,
+    ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, GetAnswer, KeyCount, KeyRange, MapChange,
+    MapName, MemberAddress, Operation, OperationResult, PublishEntry, Put, PutAnswer, PutEntry, Record,
+    RenameEntry, Scan, SessionId, SessionOpened, SessionTag, Txn, TxnAnswer, Watch, WatchFrom, WatchPage,
+    WriteRequest,
 };
 
 use crate::api::{
@@ -285,6 +286,25 @@ pub(crate) fn scan(
     Ok(if request.elements { scan.with_elements()? } else { scan })
 }
 
+/// The scan whose keys a count reads.
+pub(crate) fn count(
+    v1::CountRequest { request_id, start, end, consistency, min_revision, map }: v1::CountRequest,
+    arrival: &Arrival,
+    limits: &RequestLimits,
+) -> Result<Checked<ScanInput>, Failure> {
+    let keys = v1::ScanRequest { keys_only: true, ..v1::ScanRequest::default() };
+    scan(
+        v1::ScanRequest { request_id, start, end, consistency, min_revision, map, ..keys },
+        0,
+        arrival,
+        limits,
+    )
+}
+
+pub(crate) fn count_response(request_id: String, count: KeyCount) -> v1::CountResponse {
+    v1::CountResponse { request_id, revision: count.revision.0, keys: count.keys, done: count.is_done }
+}
+
 fn read_options(
     consistency: buffa::EnumValue<v1::Consistency>,
     min_revision: u64,
@@ -297,7 +317,7 @@ fn read_options(
     Ok(ReadOptions { consistency, min_revision: LogIndex(min_revision) })
 }
 
-fn session_tag(message: Option<v1::SessionTag>) -> Option<SessionTag> {
+pub(super) fn session_tag(message: Option<v1::SessionTag>) -> Option<SessionTag> {
     message.map(|tag| SessionTag {
         session_id: SessionId(tag.session_id),
         sequence: tag.sequence,
@@ -309,7 +329,7 @@ fn put_entry(message: v1::PutEntry) -> PutEntry {
     PutEntry { key: message.key, value: message.value, ttl_ms: NonZeroU64::new(message.ttl_ms) }
 }
 
-fn condition(message: v1::Condition) -> Result<Condition, Failure> {
+pub(super) fn condition(message: v1::Condition) -> Result<Condition, Failure> {
     let expected = match message.expected {
         Some(v1::condition::Expected::Exists(exists)) => Expected::Exists(exists),
         Some(v1::condition::Expected::Revision(index)) => Expected::Revision(LogIndex(index)),
@@ -322,7 +342,7 @@ fn condition(message: v1::Condition) -> Result<Condition, Failure> {
     Ok(Condition { key: message.key, expected })
 }
 
-fn operation(message: v1::Operation, field: &'static str) -> Result<Operation, Failure> {
+pub(super) fn operation(message: v1::Operation, field: &'static str) -> Result<Operation, Failure> {
     match message.operation {
         Some(v1::operation::Operation::Put(entry)) => Ok(Operation::Put(put_entry(entry))),
         Some(v1::operation::Operation::Delete(key)) => Ok(Operation::Delete(key)),
@@ -423,7 +443,7 @@ pub(crate) fn open_session_response(request_id: String, answer: &SessionOpened) 
     }
 }
 
-fn get_results(records: Vec<Option<Record>>) -> Vec<v1::GetResult> {
+pub(super) fn get_results(records: Vec<Option<Record>>) -> Vec<v1::GetResult> {
     records.into_iter().map(|record| v1::GetResult { entry: record.map(entry).into() }).collect()
 }
 

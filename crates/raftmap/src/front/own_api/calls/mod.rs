@@ -6,6 +6,8 @@
 pub(super) mod admitted;
 pub(super) mod authorize;
 pub(crate) mod convert;
+pub(crate) mod convert_maps;
+mod map_rights;
 pub(super) mod sizes;
 
 use std::future::Future;
@@ -43,6 +45,8 @@ pub(crate) struct Calls<N> {
     pub(crate) meters: Arc<Meters>,
     /// Limits concurrent scans, each of which holds a snapshot.
     pub(crate) scans: Arc<Budget>,
+    /// Further snapshots for scans at their client's pace, which must not take those of short scans for hours.
+    pub(crate) loops: Arc<Budget>,
     /// Limits the scans that wait for memory, each of which holds a large page.
     pub(crate) waiting_scans: Arc<Semaphore>,
     pub(crate) watches: Arc<Semaphore>,

@@ -35,6 +35,18 @@ impl Counted for v1::GetResponse {
     }
 }
 
+impl Counted for v1::MultiGetResponse {
+    fn counted_bytes(&self) -> usize {
+        ITEM_BYTES + self.request_id.len() + results(&self.results)
+    }
+}
+
+impl Counted for v1::MultiCommitResponse {
+    fn counted_bytes(&self) -> usize {
+        ITEM_BYTES + self.request_id.len() + results(&self.results)
+    }
+}
+
 impl Counted for v1::PutResponse {
     fn counted_bytes(&self) -> usize {
         ITEM_BYTES + self.request_id.len() + results(&self.previous)

@@ -4,23 +4,25 @@
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use connectrpc::{ConnectError, ServiceStream};
 use futures::{Stream, StreamExt};
 use raftmap_proto::v1;
-use raftmap_state::{MapName, Scan};
+use raftmap_state::{MapName, Record, Scan};
 use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
-use crate::api::{Code, Failure, ReadAndWrite, ScanPage, ScanPages};
+use crate::api::{Checked, Code, Failure, ReadAndWrite, ScanInput, ScanPage, ScanPages};
 use crate::front::own_api::calls::authorize::CallerRights;
 use crate::front::own_api::calls::{Calls, convert};
 use crate::front::port::arrival::Arrival;
 use crate::front::port::callers::access::Caller;
-use crate::front::port::memory::budget::Reservation;
+use crate::front::port::memory::budget::{Budget, Reservation};
 use crate::front::port::memory::pools::too_many_scans;
+use crate::front::port::memory::stall::Stall;
 use crate::front::port::meters::{Kind, Meters};
 use crate::front::port::status;
 
@@ -38,83 +40,120 @@ pub(crate) async fn open<N: ReadAndWrite>(
     arrival: &Arrival,
     share: &Arc<Reservation>,
 ) -> Result<ServiceStream<v1::ScanResponse>, Failure> {
-    let config = &calls.config;
-    let page_bytes_max = config.scan_page_bytes.min(calls.node.limits().answer_bytes_max);
+    let page_bytes_max = calls.config.scan_page_bytes.min(calls.node.limits().answer_bytes_max);
     let input = convert::scan(request, page_bytes_max, arrival, calls.node.limits())?;
-    if let Some(opened_before) = calls.node.crowding_views() {
-        calls.scans.reclaim_older(opened_before.into());
-    }
-    let permit = calls.scans.share(&share.stall);
-    permit.grow(1).map_err(|_| too_many_scans(config))?;
-    let request_id = input.input().call.request_id.clone();
-    let (map, range) = (input.map().clone(), input.input().scan.clone());
+    let place = take_place(calls, &share.stall)?;
+    let (sender, stream) = page_channel(calls, caller, &input, share);
     let pages = calls.node.authorize(CallerRights { caller, rights: &*caller.rights()? }).scan(input).await?;
-    let (sender, receiver) = mpsc::channel(1);
-    let producer = Producer {
-        sender,
+    tokio::spawn(send_all(sender, pages, place));
+    Ok(stream)
+}
+
+/// Reserves one of the server's snapshots.
+pub(super) fn take_place<N: ReadAndWrite>(
+    calls: &Calls<N>,
+    stall: &Arc<Stall>,
+) -> Result<Arc<Reservation>, Failure> {
+    take_place_in(&calls.scans, calls, stall)
+}
+
+pub(super) fn take_place_in<N: ReadAndWrite>(
+    pool: &Arc<Budget>,
+    calls: &Calls<N>,
+    stall: &Arc<Stall>,
+) -> Result<Arc<Reservation>, Failure> {
+    if let Some(opened_before) = calls.node.crowding_views() {
+        [&calls.scans, &calls.loops].into_iter().for_each(|pool| pool.reclaim_older(opened_before.into()));
+    }
+    let place = pool.share(stall);
+    place.grow(1).map_err(|_| too_many_scans(&calls.config))?;
+    Ok(place)
+}
+
+/// The response to a scan, and its source. It has room for one page.
+pub(super) fn page_channel<N: ReadAndWrite>(
+    calls: &Calls<N>,
+    caller: &Caller,
+    input: &Checked<ScanInput>,
+    share: &Arc<Reservation>,
+) -> (PageSender, ServiceStream<v1::ScanResponse>) {
+    let ((pages, receiver), is_wanted) = (mpsc::channel(1), Arc::new(AtomicBool::new(true)));
+    let sender = PageSender {
+        pages,
+        stall_timeout: calls.config.scan_stall_timeout,
         share: Arc::clone(share),
         waiting: Arc::clone(&calls.waiting_scans),
-        stall_timeout: config.scan_stall_timeout,
-        _permit: permit,
+        is_wanted: Arc::clone(&is_wanted),
     };
-    tokio::spawn(producer.run(pages));
-    let (caller, meters, share) = (caller.clone(), Arc::clone(&calls.meters), Arc::clone(share));
-    Ok(Box::pin(Pages {
+    let stream = Pages {
         receiver,
-        caller,
-        map,
-        range,
-        request_id,
-        meters,
-        share,
+        is_wanted,
+        caller: caller.clone(),
+        map: input.map().clone(),
+        range: input.input().scan.clone(),
+        request_id: input.input().call.request_id.clone(),
+        meters: Arc::clone(&calls.meters),
+        share: Arc::clone(share),
         unsent_bytes: 0,
         ended: false,
-    }))
+    };
+    (sender, Box::pin(stream))
+}
+
+pub(super) fn page_bytes(records: &[Record]) -> usize {
+    records.iter().map(|record| size_of::<Record>() + record.key.len() + record.value.len()).sum()
 }
 
 fn counted_bytes(page: &ScanPage) -> usize {
-    let bytes: usize = page.answer.records.iter().map(|record| record.key.len() + record.value.len()).sum();
-    if bytes > UNCOUNTED_BYTES_MAX { bytes } else { 0 }
+    Some(page_bytes(&page.answer.records)).filter(|bytes| *bytes > UNCOUNTED_BYTES_MAX).unwrap_or(0)
 }
 
-/// Reads one page ahead of the client.
-struct Producer {
-    sender: mpsc::Sender<Result<ScanPage, Failure>>,
-    share: Arc<Reservation>,
-    waiting: Arc<Semaphore>,
-    stall_timeout: Duration,
-    _permit: Arc<Reservation>,
-}
-
-impl Producer {
-    /// Passes on pages until the node or the client is too slow.
-    async fn run(self, mut pages: ScanPages) {
-        while let Ok(Ok(room)) = timeout(self.stall_timeout, self.sender.reserve()).await
-            && let Ok(Some(page)) = timeout(self.stall_timeout, pages.next()).await
-        {
-            let counted = self.count(page.as_ref().map_or(0, counted_bytes)).await;
-            let page = counted.and(page);
-            let continues = page.as_ref().is_ok_and(|page| !page.last);
-            room.send(page);
-            if !continues {
-                return;
-            }
+/// Reads one page ahead of the client, until the node or the client is too slow.
+async fn send_all(sender: PageSender, mut pages: ScanPages, _place: Arc<Reservation>) {
+    while let Ok(Ok(room)) = timeout(sender.stall_timeout, sender.pages.reserve()).await
+        && let Ok(Some(mut page)) = timeout(sender.stall_timeout, pages.next()).await
+    {
+        if let Ok(read) = &page {
+            page = sender.count(read).await.and(page);
+        }
+        let continues = page.as_ref().is_ok_and(|page| !page.last);
+        room.send(page);
+        if !continues {
+            return;
         }
     }
+}
 
-    async fn count(&self, bytes: usize) -> Result<(), Failure> {
+pub(super) struct PageSender {
+    pub(super) pages: mpsc::Sender<Result<ScanPage, Failure>>,
+    pub(super) stall_timeout: Duration,
+    share: Arc<Reservation>,
+    waiting: Arc<Semaphore>,
+    is_wanted: Arc<AtomicBool>,
+}
+
+impl PageSender {
+    /// Reserves the memory of a page, before it is sent.
+    pub(super) async fn count(&self, page: &ScanPage) -> Result<(), Failure> {
+        let bytes = counted_bytes(page);
         let Err(full) = self.share.grow(bytes) else { return Ok(()) };
         let Ok(_waiting) = self.waiting.try_acquire() else { return Err(full) };
         tokio::select! {
             grown = self.share.grow_within(bytes, self.stall_timeout) => grown,
-            () = self.sender.closed() => Err(full),
+            () = self.pages.closed() => Err(full),
         }
+    }
+
+    /// The client wants no further pages, so the stream may end without its last one.
+    pub(super) fn end_early(&self) {
+        self.is_wanted.store(false, Ordering::Relaxed);
     }
 }
 
 /// The messages of a scan. The stream fails if the caller loses its rights, or if the scan ends before its last page.
 struct Pages {
     receiver: mpsc::Receiver<Result<ScanPage, Failure>>,
+    is_wanted: Arc<AtomicBool>,
     caller: Caller,
     map: MapName,
     range: Scan,
@@ -135,7 +174,11 @@ impl Stream for Pages {
         if self.ended {
             return Poll::Ready(None);
         }
-        let page = std::task::ready!(self.receiver.poll_recv(cx)).unwrap_or_else(|| {
+        let page = std::task::ready!(self.receiver.poll_recv(cx));
+        if page.is_none() && !self.is_wanted.load(Ordering::Relaxed) {
+            return Poll::Ready(None);
+        }
+        let page = page.unwrap_or_else(|| {
             let reason =
                 "the scan was cancelled: the client read no page for too long; start a new scan after the \
                  last key";

@@ -113,7 +113,16 @@ impl Budget {
 
     /// Frees what the longest stalled holder has. Returns false if none is stalled.
     pub(crate) fn reclaim(&self) -> bool {
-        while let Some((since, holder)) = self.next_stalled() {
+        self.reclaim_after(|stall| stall.patience)
+    }
+
+    /// Like [`Self::reclaim`], with no more patience for any holder than for others.
+    pub(crate) fn reclaim_urgently(&self) -> bool {
+        self.reclaim_after(|_| Duration::ZERO)
+    }
+
+    fn reclaim_after(&self, patience: fn(&Stall) -> Duration) -> bool {
+        while let Some((since, holder)) = self.next_stalled(patience) {
             let is_stalled =
                 |holder: &Arc<Reservation>| holder.bytes() > 0 && holder.stall.since() == Some(since);
             if holder.upgrade().filter(is_stalled).is_some_and(|holder| holder.give_way()) {
@@ -143,7 +152,7 @@ impl Budget {
         }
     }
 
-    fn next_stalled(&self) -> Option<(Instant, Weak<Reservation>)> {
+    fn next_stalled(&self, patience: fn(&Stall) -> Duration) -> Option<(Instant, Weak<Reservation>)> {
         let (mut holders, now) = (self.holders(), Instant::now());
         if !holders.stalled.is_empty() || holders.searched_at.is_some_and(|at| now < at + SEARCH_INTERVAL) {
             return holders.stalled.pop();
@@ -152,9 +161,14 @@ impl Budget {
         let all: Vec<_> = holders.by_address.values().map(|(_, holder)| holder.clone()).collect();
         // A holder that is dropped during the search takes the lock.
         drop(holders);
-        let since = |holder: &Weak<Reservation>| holder.upgrade().filter(|it| it.bytes() > 0)?.stall.since();
-        let waiting = all.into_iter().filter_map(|holder| Some((since(&holder)?, holder)));
-        let mut stalled: Vec<_> = waiting.filter(|(since, _)| *since + STALLED_AFTER <= now).collect();
+        let stalled_since = |holder: &Weak<Reservation>| {
+            let holder = holder.upgrade().filter(|it| it.bytes() > 0)?;
+            let is_long =
+                |since: &Instant| now - *since >= STALLED_AFTER.saturating_add(patience(&holder.stall));
+            holder.stall.since().filter(is_long)
+        };
+        let mut stalled: Vec<_> =
+            all.into_iter().filter_map(|holder| Some((stalled_since(&holder)?, holder))).collect();
         stalled.sort_by_key(|(since, _)| Reverse(*since));
         let longest = stalled.pop();
         self.holders().stalled = stalled;
@@ -165,6 +179,11 @@ impl Budget {
 impl Reservation {
     pub(crate) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// A further, empty reservation in the same pool.
+    pub(crate) fn beside(&self, stall: &Arc<Stall>) -> Arc<Self> {
+        self.budget.share(stall)
     }
 
     /// Ends the request and releases its reservation. Returns false if it does not wait for its client.
@@ -200,6 +219,11 @@ impl Reservation {
         }
         self.add(bytes);
         Ok(())
+    }
+
+    /// Reserves `bytes` more for a purpose that can do without, if the pool is at most half full.
+    pub(crate) fn grow_if_ample(&self, bytes: usize) -> bool {
+        self.budget.held.load(Ordering::Relaxed) <= self.budget.limit / 2 && self.grow(bytes).is_ok()
     }
 
     /// Counts `bytes` more that are already in use, even if that overdraws the budget.
@@ -349,6 +373,18 @@ mod tests {
         assert!(futures::poll!(first_stall).is_ready() && futures::poll!(second_stall).is_pending());
         first.shrink(3);
         assert_eq!(budget.free(), 0, "what it held is released once");
+    }
+
+    #[tokio::test]
+    async fn a_patient_holder_gives_way_early_only_if_it_is_urgent() {
+        let budget = Budget::new(1);
+        let (patient, client) = (budget.share(&Stall::with_patience(Duration::MAX)), Arc::new(Notify::new()));
+        patient.grow(1).unwrap();
+        patient.stall.begin(Arc::<Notify>::downgrade(&client));
+        tokio::time::sleep(STALLED_AFTER).await;
+        assert!(!budget.reclaim());
+        tokio::time::sleep(SEARCH_INTERVAL).await;
+        assert!(budget.reclaim_urgently());
     }
 
     #[test]

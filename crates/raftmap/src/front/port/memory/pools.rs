@@ -94,6 +94,6 @@ fn yield_to(pressure: Pressure) {
     pools.iter().for_each(|pool| pool.set_short(is_short));
     if pressure == Pressure::Critical {
         pools.iter().for_each(|pool| pool.reclaim_large(Instant::now().into()));
-        SNAPSHOTS.all().iter().for_each(|pool| while pool.reclaim() {});
+        SNAPSHOTS.all().iter().for_each(|pool| while pool.reclaim_urgently() {});
     }
 }

@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
 
 use futures::FutureExt;
 use tokio::sync::Notify;
@@ -24,11 +25,19 @@ impl Waiter for Notify {
 
 /// Since when a request has waited for its client, if it does. All its reservations share this.
 #[derive(Default)]
-pub(crate) struct Stall(Mutex<Option<(Instant, Weak<dyn Waiter>)>>);
+pub(crate) struct Stall {
+    waiting: Mutex<Option<(Instant, Weak<dyn Waiter>)>>,
+    /// How much longer than others its client may take, unless the process is about to run out of memory.
+    pub(super) patience: Duration,
+}
 
 impl Stall {
+    pub(crate) fn with_patience(patience: Duration) -> Arc<Self> {
+        Arc::new(Self { patience, ..Self::default() })
+    }
+
     fn waiting(&self) -> MutexGuard<'_, Option<(Instant, Weak<dyn Waiter>)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn begin(&self, waiter: Weak<dyn Waiter>) {
