@@ -134,13 +134,29 @@ impl ConnectArgs {
     }
 
     async fn connected(&self, attempt_timeout: Duration) -> Result<Client, Failure> {
-        let builder = Client::builder(self.endpoints()?.to_vec(), self.security()?);
+        let mut builder = Client::builder(self.endpoints()?.to_vec(), self.security()?);
+        let files = [&self.ca, &self.cert, &self.key, &self.token_file];
+        // A pipe can be read only once.
+        if !self.insecure && files.into_iter().flatten().all(|path| path.is_file()) {
+            let options = self.clone();
+            let reload = move || options.tls(options.token()?);
+            builder =
+                builder.reload_tls(move || reload().map_err(|failure| io::Error::other(failure.to_string())));
+        }
         Ok(builder.timeout(self.timeout()).attempt_timeout(attempt_timeout).connect_or_explain().await?)
     }
 
     /// Runs a command's requests. If no server responded, the failure includes the status of each server.
     pub(crate) fn block_on<T>(&self, future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         block_on(self.with_explanation(future))
+    }
+
+    /// Like [`Self::block_on`], for a command whose output may block. Another thread keeps its connections alive.
+    pub(crate) fn block_on_while_printing<T>(
+        &self,
+        future: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        block_on_threads(1, self.with_explanation(future))
     }
 
     /// Like [`Self::block_on`], for a caller that has a runtime.

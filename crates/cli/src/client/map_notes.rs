@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use raftmap_client::Client;
 
+use crate::io::encoding::integer_key;
+
 /// A note is not worth a longer wait, for example for a leader after a stale read.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -19,6 +21,15 @@ pub(crate) async fn maps_with_keys(client: &Client) -> Option<Vec<String>> {
 pub(crate) async fn note_if_empty(client: &Client, map: &str) {
     if let Some(note) = maps_with_keys(client).await.and_then(|maps| of_empty(map, &maps)) {
         note!("raftmap: {note}");
+    }
+}
+
+/// After a missing key: says so if it is there as the integer of a typed map.
+pub(crate) async fn note_if_integer(client: &Client, key: &[u8]) {
+    if let Some(stored) = integer_key(key).filter(|stored| stored != key)
+        && let Ok(Some(_)) = client.get(stored).stale().timeout(TIMEOUT).await
+    {
+        note!("raftmap: the map has the integer {} as a key: add --integer-keys", key.escape_ascii());
     }
 }
 

@@ -41,7 +41,7 @@ impl<R: Request> Once<R> {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let connection = Connection::new(self.connect);
         let options = connection.options();
-        options.block_on(async {
+        let request = async {
             let print_wait_notice = async {
                 tokio::time::sleep(SILENT_WAIT_MAX).await;
                 if !R::PRINTS_WHILE_RUNNING && io::stderr().is_terminal() {
@@ -54,7 +54,12 @@ impl<R: Request> Once<R> {
                 sent = self.request.send(&connection) => sent,
                 () = print_wait_notice => Ok(()),
             }
-        })
+        };
+        if R::PRINTS_WHILE_RUNNING {
+            options.block_on_while_printing(request)
+        } else {
+            options.block_on(request)
+        }
     }
 }
 
@@ -101,6 +106,12 @@ impl Connection {
     /// The same after a missing key. Those are common, so only a map with a name is worth the additional request.
     pub(crate) async fn note_if_named_map_is_empty(&self) -> Result<(), Failure> {
         if self.options.map()?.is_empty() { Ok(()) } else { self.note_if_map_is_empty().await }
+    }
+
+    /// After a missing key: says so if a typed map has it as an integer.
+    pub(crate) async fn note_if_key_is_an_integer(&self, key: &[u8]) -> Result<(), Failure> {
+        map_notes::note_if_integer(self.client().await?, key).await;
+        Ok(())
     }
 
     /// The client, for a request that concerns the whole cluster.

@@ -191,7 +191,7 @@ impl Export {
         let mut lines = Lines { format, encoding: self.encoding, has_expiry: false, marks };
         let began = Instant::now();
         let mut sink = Sink::create(self.out.as_deref(), self.force)?;
-        let (written, maps) = self.connect.block_on(async {
+        let (written, maps) = self.connect.block_on_while_printing(async {
             let client = self.connect.client().await?.pinned();
             // The first line names the columns, and a pipe cannot start again.
             if marks == Marks::NotYet && !sink.restart()? && has_formula(&client, &range, self.encoding).await? {
@@ -412,6 +412,9 @@ impl Lines {
             let key = self.encoding.show(&entry.key);
             Unsupported::Entry(format!("key {key}: {reason}, which {format} cannot contain"))
         };
+        let no_integer = || cannot("it is not an integer", "an export with --integer-keys");
+        let entry =
+            &Entry { key: self.encoding.named_key(&entry.key).ok_or_else(no_integer)?, ..entry.clone() };
         match self.format {
             // After the entry of a large Redis collection, a scan returns its elements with revision 0.
             OutputFormat::Jsonl if entry.revision == 0 => {

@@ -36,6 +36,7 @@ use self::existing_keys::ExistingKeys;
 use self::input::hashed::Hashed;
 use self::input::last_lines::LastLines;
 use self::input::source::Source;
+use self::input::typed::Typing;
 use self::input_format::InputFormat;
 use self::left_out::LeftOut;
 use self::lines::{Format, Line, LineError, Lines};
@@ -59,6 +60,8 @@ Examples:
     raftmap import map.jsonl
   A table whose first row names the columns key and value:
     raftmap import prices.csv
+  A JSON object such as {\"port\": 80, \"zip\": \"10115\"}, for a typed map:
+    raftmap import --map config --typed config.json
   Variables, and what other stores export:
     raftmap import app.env
     raftmap import dump.rdb
@@ -138,6 +141,14 @@ pub(crate) struct Import {
     #[arg(long, conflicts_with = "from_redis")]
     empty_values: bool,
 
+    /// Store the values as JSON, for the typed maps of the client libraries: values in JSON keep their types, and all others are texts
+    #[arg(long, conflicts_with_all = ["from_redis", "from_etcd"])]
+    typed: bool,
+
+    /// Store the keys as the integers of a typed map
+    #[arg(long, conflicts_with_all = ["from_redis", "from_etcd"])]
+    integer_keys: bool,
+
     /// File to record the progress in [default: FILE.progress; none for standard input and pipes]
     #[arg(long, value_name = "FILE")]
     progress: Option<PathBuf>,
@@ -209,7 +220,10 @@ impl Import {
         };
         let (sources, left_out) = match &self.from_redis {
             Some(address) => Source::of_redis(address, new_copy)?,
-            None => Source::open(self.path(), self.format, self.empty_values, new_copy)?,
+            None => {
+                let typing = Typing { values: self.typed, integer_keys: self.integer_keys };
+                Source::open(self.path(), self.format, self.empty_values, typing, new_copy)?
+            }
         };
         let (began, mut counts) = (Instant::now(), Counts::default());
         if sources.is_empty() {

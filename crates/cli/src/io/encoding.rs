@@ -7,6 +7,7 @@ use bytes::Bytes;
 use clap::Args;
 use data_encoding::{BASE64, DecodeError, HEXLOWER, HEXLOWER_PERMISSIVE};
 use raftmap_client::Entry;
+use raftmap_client::typed::Key;
 use serde_json::{Map, Value, json};
 
 use crate::exit::Failure;
@@ -23,12 +24,69 @@ pub(crate) struct Encoding {
     /// Read and print keys and values in base64
     #[arg(long)]
     base64: bool,
+
+    /// Read and print keys as integers, which typed maps store as 20 digits
+    #[arg(long, conflicts_with_all = ["hex", "base64"])]
+    integer_keys: bool,
+}
+
+/// The key under which a typed map stores the integer in this text.
+pub(crate) fn integer_key(text: &[u8]) -> Option<Bytes> {
+    let text = str::from_utf8(text).ok()?.trim();
+    let stored =
+        text.parse::<i64>().map(|it| it.encode()).or_else(|_| text.parse::<u64>().map(|it| it.encode()));
+    stored.ok().map(Bytes::from)
+}
+
+/// The decimal digits of the integer that a stored key stands for.
+fn integer_of(stored: &[u8]) -> Option<Bytes> {
+    let text =
+        i64::decode(stored).map(|it| it.to_string()).or_else(|| u64::decode(stored).map(|it| it.to_string()));
+    text.map(Bytes::from)
 }
 
 impl Encoding {
     /// Whether keys and values are not encoded.
     pub(crate) fn is_plain(self) -> bool {
         !self.hex && !self.base64
+    }
+
+    /// Like [`Self::decode`], for a key.
+    pub(crate) fn decode_key(self, what: &str, argument: &OsStr) -> Result<Bytes, Failure> {
+        if !self.integer_keys {
+            return self.decode(what, argument);
+        }
+        let no_integer =
+            || Failure::Usage(format!("{what} {}: is not an integer of 64 bits", argument.display()));
+        integer_key(argument.as_bytes()).ok_or_else(no_integer)
+    }
+
+    /// Like [`Self::decode`], for the beginning of keys.
+    pub(crate) fn decode_prefix(self, what: &str, argument: &OsStr) -> Result<Bytes, Failure> {
+        if self.integer_keys {
+            return Err(Failure::Usage(format!(
+                "{what} cannot be used with --integer-keys: integers have no prefix"
+            )));
+        }
+        self.decode(what, argument)
+    }
+
+    /// A stored key as the user would name it; `None` if it should be an integer, but is not.
+    pub(crate) fn named_key(self, stored: &Bytes) -> Option<Bytes> {
+        if self.integer_keys { integer_of(stored) } else { Some(stored.clone()) }
+    }
+
+    /// Like [`Self::show`], for a key. Among integers, other keys are in quotes.
+    pub(crate) fn show_key(self, stored: &Bytes) -> String {
+        self.named_key(stored).map_or_else(|| format!("\"{}\"", self.show(stored)), |key| self.show(&key))
+    }
+
+    /// Like [`Self::add`], for a key. Among integers, other keys are in hexadecimal.
+    pub(crate) fn add_key(self, object: &mut Map<String, Value>, stored: &Bytes) {
+        match self.named_key(stored) {
+            Some(key) => self.add(object, "key", &key),
+            None => Self { hex: true, ..self }.add(object, "key", stored),
+        }
     }
 
     /// Decodes an argument; `what` is its name in error messages.
@@ -104,7 +162,7 @@ impl Encoding {
     /// Formats an entry as JSON. `with_value` is false if the value was not requested.
     pub(crate) fn entry(self, entry: &Entry, with_value: bool) -> Value {
         let mut object = Map::new();
-        self.add(&mut object, "key", &entry.key);
+        self.add_key(&mut object, &entry.key);
         if with_value {
             self.add(&mut object, "value", &entry.value);
         }
@@ -125,9 +183,9 @@ impl Encoding {
 mod tests {
     use super::*;
 
-    const PLAIN: Encoding = Encoding { hex: false, base64: false };
-    const IN_HEX: Encoding = Encoding { hex: true, base64: false };
-    const IN_BASE64: Encoding = Encoding { hex: false, base64: true };
+    const PLAIN: Encoding = Encoding { hex: false, base64: false, integer_keys: false };
+    const IN_HEX: Encoding = Encoding { hex: true, base64: false, integer_keys: false };
+    const IN_BASE64: Encoding = Encoding { hex: false, base64: true, integer_keys: false };
 
     #[test]
     fn arguments_are_decoded_in_every_encoding() {

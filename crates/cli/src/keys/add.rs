@@ -7,6 +7,7 @@ use clap::Args;
 use raftmap_client::Operation;
 use serde_json::json;
 
+use super::ttl::TtlArgs;
 use crate::client::request::{Connection, Request};
 use crate::exit::{self, Failure};
 use crate::io::encoding::Encoding;
@@ -19,8 +20,8 @@ Examples:
 
 /// Add to a number, in one atomic step
 ///
-/// The value is a whole number in decimal digits. A key that does not exist counts as 0; one that expires keeps its expiry. Prints the
-/// sum.
+/// The value is a whole number in decimal digits. A key that does not exist counts as 0; one that expires keeps its expiry, unless
+/// --ttl sets another. Prints the sum.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Add {
@@ -34,6 +35,9 @@ pub(crate) struct Add {
 
     #[command(flatten)]
     encoding: Encoding,
+
+    #[command(flatten)]
+    ttl: TtlArgs,
 
     /// Print the result as JSON
     #[arg(long)]
@@ -51,8 +55,14 @@ impl Request for Add {
     const WRITES: bool = true;
 
     async fn send(self, to: &Connection) -> Result<(), Failure> {
-        let key = self.encoding.decode("KEY", &self.key)?;
-        let added = to.client().await?.txn().then(Operation::add(key, self.amount)).await?;
+        let key = self.encoding.decode_key("KEY", &self.key)?;
+        let txn = to.client().await?.txn().then(Operation::add(key.clone(), self.amount));
+        let added = self
+            .ttl
+            .get()
+            .into_iter()
+            .fold(txn, |txn, ttl| txn.then(Operation::extend(key.clone(), ttl)))
+            .await?;
         let sum = added.results.into_iter().next().and_then(|result| result.entry).unwrap_or_default();
         let sum = String::from_utf8_lossy(&sum.value);
         let printed = match self.json {

@@ -91,7 +91,7 @@ impl Request for Cas {
     const WRITES: bool = true;
 
     async fn send(self, to: &Connection) -> Result<(), Failure> {
-        let key = self.encoding.decode("KEY", &self.key)?;
+        let key = self.encoding.decode_key("KEY", &self.key)?;
         let value = self.value.read(self.encoding, to)?;
         let expected = self.expected.expected(self.encoding)?;
         let (client, bytes) = (to.client().await?, value.len());

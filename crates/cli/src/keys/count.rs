@@ -1,6 +1,7 @@
 //! `raftmap count`.
 
 use clap::Args;
+use raftmap_client::Count as Counted;
 use serde_json::json;
 
 use super::get::Freshness;
@@ -17,7 +18,7 @@ Examples:
 
 /// Count the keys of a range
 ///
-/// The server reads all of them, at one revision.
+/// The server counts them, at one revision.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Count {
@@ -40,15 +41,11 @@ impl Request for Count {
 
     async fn send(self, to: &Connection) -> Result<(), Failure> {
         let range = self.range.range(self.encoding)?;
-        let mut scan = range.scan(to.client().await?).keys_only().min_revision(self.freshness.min_revision);
+        let mut scan = range.scan(to.client().await?).min_revision(self.freshness.min_revision);
         if self.freshness.stale {
             scan = scan.stale();
         }
-        let mut pages = scan.await.map_err(Failure::of_read)?;
-        let (mut keys, mut revision) = (0, 0);
-        while let Some(page) = pages.next_page().await.map_err(Failure::of_read)? {
-            (keys, revision) = (keys + page.entries.len(), page.revision);
-        }
+        let Counted { keys, revision, .. } = scan.count().await.map_err(Failure::of_read)?;
         if keys == 0 {
             to.note_if_map_is_empty().await?;
         }

@@ -52,7 +52,7 @@ impl Request for Del {
 
     async fn send(self, to: &Connection) -> Result<(), Failure> {
         if let Some(prefix) = &self.prefix {
-            let prefix = self.encoding.decode("--prefix", prefix)?;
+            let prefix = self.encoding.decode_prefix("--prefix", prefix)?;
             if prefix.is_empty() {
                 let message = "--prefix is empty: that would delete every key";
                 return Err(Failure::Usage(message.to_owned()));
@@ -69,11 +69,13 @@ impl Request for Del {
             };
             return printed.map_err(Failure::after_a_write);
         }
-        let keys: Result<Vec<_>, _> = self.keys.iter().map(|key| self.encoding.decode("KEY", key)).collect();
+        let keys: Result<Vec<_>, _> =
+            self.keys.iter().map(|key| self.encoding.decode_key("KEY", key)).collect();
         let keys = keys?;
-        let requested = keys.len();
+        let (requested, first) = (keys.len(), keys[0].clone());
         let deleted = to.client().await?.delete_many(keys).await?;
         if deleted.deleted == 0 {
+            to.note_if_key_is_an_integer(&first).await?;
             to.note_if_named_map_is_empty().await?;
         }
         let printed = match self.json {

@@ -49,7 +49,7 @@ impl Request for Extend {
     const WRITES: bool = true;
 
     async fn send(self, to: &Connection) -> Result<(), Failure> {
-        let key = self.encoding.decode("KEY", &self.key)?;
+        let key = self.encoding.decode_key("KEY", &self.key)?;
         let expected = self.revision.map_or(Expected::Present, Expected::Revision);
         let extend = match self.ttl.get() {
             Some(ttl) => Operation::extend(key.clone(), ttl),

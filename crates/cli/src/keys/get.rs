@@ -19,6 +19,8 @@ Examples:
     raftmap get greeting --json
   Read from any server, but not older than a revision:
     raftmap get greeting --stale --min-revision 17
+  An integer key of a typed map:
+    raftmap get --map orders --integer-keys 7
   A binary key:
     raftmap get --hex 00ff01";
 
@@ -57,12 +59,13 @@ impl Request for Get {
     const WRITES: bool = false;
 
     async fn send(self, to: &Connection) -> Result<(), Failure> {
-        let key = self.encoding.decode("KEY", &self.key)?;
+        let key = self.encoding.decode_key("KEY", &self.key)?;
         let get = to.client().await?.get(key.clone()).min_revision(self.freshness.min_revision);
         let get = if self.freshness.stale { get.stale() } else { get };
         let Some(entry) = get.await.map_err(Failure::of_read)? else {
             to.note_if_named_map_is_empty().await?;
-            return Err(Failure::NotAsExpected(format!("no such key: {}", self.encoding.show(&key))));
+            to.note_if_key_is_an_integer(&key).await?;
+            return Err(Failure::NotAsExpected(format!("no such key: {}", self.encoding.show_key(&key))));
         };
         if self.json {
             return output::json(&self.encoding.entry(&entry, true));

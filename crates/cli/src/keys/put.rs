@@ -126,7 +126,7 @@ impl Request for Put {
     const WRITES: bool = true;
 
     async fn send(self, to: &Connection) -> Result<(), Failure> {
-        let key = self.encoding.decode("KEY", &self.key)?;
+        let key = self.encoding.decode_key("KEY", &self.key)?;
         let value = self.value.read(self.encoding, to)?;
         let (client, bytes) = (to.client().await?, value.len());
         let mut put = client.put(key, value);

@@ -1,11 +1,12 @@
 //! `raftmap scan`.
 
-use std::ffi::OsString;
+use std::ffi::{OsStr, OsString};
 use std::io::{self, BufWriter, Write};
 
 use bytes::Bytes;
 use clap::Args;
-use raftmap_client::{Client, Entry, Page, Pages, Scan as ScanRequest, Watch};
+use futures::{FutureExt, StreamExt};
+use raftmap_client::{Client, Entry, Pages, Scan as ScanRequest, Watch};
 use raftmap_state::KeyRange;
 
 use super::get::Freshness;
@@ -42,6 +43,10 @@ pub(crate) struct Scan {
     /// List only the keys
     #[arg(long)]
     keys_only: bool,
+
+    /// If the server fails, continue at another one; the rest is then from a later revision
+    #[arg(long)]
+    resume: bool,
 
     #[command(flatten)]
     encoding: Encoding,
@@ -84,16 +89,32 @@ pub(crate) struct Range {
 
 impl RangeArgs {
     pub(crate) fn range(&self, encoding: Encoding) -> Result<Range, Failure> {
-        let key = |what: &str, argument: &Option<OsString>| -> Result<Option<Bytes>, Failure> {
-            argument.as_deref().map(|key| encoding.decode(what, key)).transpose()
+        self.decode(encoding, Encoding::decode_prefix)
+    }
+
+    /// The range that contains only its first key, which the argument for a prefix can name.
+    pub(crate) fn first_key_only(&self, encoding: Encoding) -> Result<Range, Failure> {
+        let start = self.decode(encoding, Encoding::decode_key)?.first_key();
+        Ok(Range { prefix: None, end: [&start[..], &[0]].concat().into(), start })
+    }
+
+    fn decode(&self, encoding: Encoding, decode_prefix: Decode) -> Result<Range, Failure> {
+        let decode = |decode: Decode, what: &str, argument: &Option<OsString>| {
+            argument.as_deref().map(|key| decode(encoding, what, key)).transpose()
         };
         Ok(Range {
-            prefix: key("PREFIX", &self.prefix)?.or(key("--prefix", &self.prefix_option)?),
-            start: key("--start", &self.start)?.unwrap_or_default(),
-            end: key("--end", &self.end)?.unwrap_or_default(),
+            prefix: decode(decode_prefix, "PREFIX", &self.prefix)?.or(decode(
+                decode_prefix,
+                "--prefix",
+                &self.prefix_option,
+            )?),
+            start: decode(Encoding::decode_key, "--start", &self.start)?.unwrap_or_default(),
+            end: decode(Encoding::decode_key, "--end", &self.end)?.unwrap_or_default(),
         })
     }
 }
+
+type Decode = fn(Encoding, &str, &OsStr) -> Result<Bytes, Failure>;
 
 /// The keys that begin with a prefix.
 pub(crate) fn with_prefix(start: Bytes) -> KeyRange {
@@ -125,13 +146,6 @@ impl Range {
         }
     }
 
-    /// The range that contains only [`Self::first_key`].
-    pub(crate) fn first_key_only(&self) -> Self {
-        let start = self.first_key();
-        let end = [&start[..], &[0]].concat().into();
-        Self { prefix: None, start, end }
-    }
-
     /// The lowest possible key in the range.
     pub(crate) fn first_key(&self) -> Bytes {
         let start = self.prefix.as_ref().unwrap_or(&self.start);
@@ -145,12 +159,19 @@ impl Request for Scan {
 
     async fn send(self, to: &Connection) -> Result<(), Failure> {
         let range = self.range.range(self.encoding)?;
-        let mut pages = self.open(to.client().await?, &range).await?;
+        let mut entries = self.open(to.client().await?, &range).await?.entries();
         let mut out = BufWriter::new(io::stdout().lock());
         let mut is_empty = true;
-        while let Some(page) = pages.next_page().await.map_err(Failure::of_read)? {
-            is_empty &= page.entries.is_empty();
-            self.write(&mut out, &page).map_err(output::failure)?;
+        loop {
+            let mut next = entries.next().now_or_never();
+            if next.is_none() {
+                // The reader has all entries so far, while the next page is on its way.
+                out.flush().map_err(output::failure)?;
+                next = Some(entries.next().await);
+            }
+            let Some(entry) = next.flatten().transpose().map_err(Failure::of_read)? else { break };
+            is_empty = false;
+            self.write(&mut out, &entry).map_err(output::failure)?;
         }
         if is_empty {
             to.note_if_map_is_empty().await?;
@@ -169,25 +190,20 @@ impl Scan {
         if self.keys_only {
             scan = scan.keys_only();
         }
+        if self.resume {
+            scan = scan.resume();
+        }
         if self.freshness.stale {
             scan = scan.stale();
         }
         scan.await.map_err(Failure::of_read)
     }
 
-    fn write(&self, out: &mut impl Write, page: &Page) -> io::Result<()> {
-        for entry in &page.entries {
-            if self.json {
-                writeln!(out, "{}", self.encoding.entry(entry, !self.keys_only))?;
-            } else {
-                self.write_line(out, entry)?;
-            }
+    fn write(&self, out: &mut impl Write, entry: &Entry) -> io::Result<()> {
+        if self.json {
+            return writeln!(out, "{}", self.encoding.entry(entry, !self.keys_only));
         }
-        out.flush()
-    }
-
-    fn write_line(&self, out: &mut impl Write, entry: &Entry) -> io::Result<()> {
-        let key = self.encoding.show(&entry.key);
+        let key = self.encoding.show_key(&entry.key);
         if self.keys_only {
             return writeln!(out, "{key}");
         }

@@ -87,8 +87,11 @@ impl Request for Watch {
     const PRINTS_WHILE_RUNNING: bool = true;
 
     async fn send(self, to: &Connection) -> Result<(), Failure> {
-        let range = self.range.range(self.encoding)?;
-        let range = if self.exact { range.first_key_only() } else { range };
+        let range = if self.exact {
+            self.range.first_key_only(self.encoding)
+        } else {
+            self.range.range(self.encoding)
+        }?;
         let client = to.client().await?;
         let after = self.start(client, &range).await?;
         let mut watch = range.watch(client).after(after);
@@ -221,7 +224,7 @@ impl Watch {
                 };
                 object.extend(entry);
             }
-            None => self.encoding.add(&mut object, "key", &change.key),
+            None => self.encoding.add_key(&mut object, &change.key),
         }
         // `at` is the revision of the change. It differs from the entry's revision if only the expiry changed.
         object.insert("at".to_owned(), json!(change.revision));
@@ -229,7 +232,7 @@ impl Watch {
     }
 
     fn to_line(&self, change: &Change) -> String {
-        let line = format!("{}\t{}", kind_name(change.kind), self.encoding.show(&change.key));
+        let line = format!("{}\t{}", kind_name(change.kind), self.encoding.show_key(&change.key));
         match &change.entry {
             Some(entry) if !self.keys_only => format!("{line}\t{}", self.encoding.show(&entry.value)),
             _ => line,

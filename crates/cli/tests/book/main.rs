@@ -59,7 +59,7 @@ const SKIPPED_PAGES: [&str; 6] =
     ["deploy.md", "javascript.md", "jobs.md", "kubernetes.md", "python.md", "testing.md"];
 
 /// The number of `norun` blocks: their commands need other machines or the network, or change the reader's shell.
-const NORUN_BLOCKS: usize = 10;
+const NORUN_BLOCKS: usize = 11;
 
 /// The repository.
 fn root() -> PathBuf {

@@ -42,5 +42,6 @@ mod support;
 mod take_over;
 mod tls;
 mod token;
+mod typed;
 mod watch;
 mod wording;

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use raftmap::local_cluster::OPERATOR;
 use raftmap::users::Token;
-use raftmap_client::{Client, Code, Error, Expected, Operation, SetupError, Swap, Tls};
+use raftmap_client::{Client, Code, Error, Expected, Map, Operation, SetupError, Swap, Tls};
 use serde_json::Value;
 
 use crate::support::{TEST_TIMEOUT, World, until};
@@ -261,4 +261,51 @@ async fn secrets_do_not_leak_and_the_audit_log_names_the_users() {
     let keys = fs::read_to_string(secured.world.certs_dir().join("node-1.key")).unwrap();
     let line = keys.lines().nth(1).unwrap();
     assert!(shown.iter().all(|text| !text.contains(line)), "a private key leaked");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_needs_the_rights_for_each_of_its_maps() {
+    let secured = Secured::start().await;
+    let file = "[roles.shop.maps.prices]\nread = [\"\"]\n[roles.shop.maps.log]\nwrite = [\"\"]\n";
+    secured.replace_users(&format!("{}{file}", users(&[&secured.till])));
+    let till = secured.connect_with(&secured.till).await;
+    let [prices, log, other] = ["prices", "log", "other"].map(|name| till.typed::<String, u32>(name));
+    let copy = async |from: &Map<String, u32>, to: &Map<String, u32>| {
+        let copy = till.transaction(async |tx| {
+            tx.insert(&log, "copied", &1)?;
+            tx.insert(to, "tea", &tx.get(from, "tea").await?.unwrap_or(0))
+        });
+        copy.await.map_err(|error| error.to_string())
+    };
+    until("the new rights", async || copy(&prices, &log).await.ok()).await;
+    assert!(
+        copy(&prices, &prices).await.unwrap_err().contains("in the map \"prices\", this user cannot write")
+    );
+    assert!(copy(&log, &log).await.unwrap_err().contains("cannot read"));
+    assert!(copy(&prices, &other).await.unwrap_err().contains("\"other\""));
+    assert_eq!(secured.operator().await.maps().await.unwrap(), ["log"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_reads_its_token_again_once_the_old_one_is_refused() {
+    let secured = Secured::start().await;
+    let (ca, file) =
+        (fs::read(secured.world.certs_dir().join("ca.pem")).unwrap(), secured.world.path("token"));
+    fs::write(&file, secured.till.secret_text()).unwrap();
+    let path = file.clone();
+    let read = move || Ok(Tls::with_token(ca.clone(), fs::read_to_string(&path)?));
+    let builder = Client::builder(secured.world.endpoints(), read().unwrap()).timeout(TEST_TIMEOUT);
+    let client = builder.reload_tls(read).connect().await.unwrap();
+    let unchanged = secured.connect_with(&secured.till).await;
+    client.put("orders/1", "tea").await.unwrap();
+    let mut watch = client.watch().prefix("orders/").await.unwrap();
+
+    let renewed = Token::generate("till").unwrap();
+    fs::write(&file, renewed.secret_text()).unwrap();
+    secured.replace_users(&users(&[&renewed]));
+    until("the old token to be refused", async || unchanged.get("orders/1").await.err()).await;
+    until("the new token to be accepted", async || secured.try_connect_with(&renewed).await.ok()).await;
+    let puts = (0..20).map(|_| client.put("orders/2", "tea").into_future());
+    let last = futures::future::try_join_all(puts).await.unwrap().iter().map(|put| put.revision).max();
+    while Some(watch.next_changes().await.unwrap().unwrap().revision) < last {}
 }

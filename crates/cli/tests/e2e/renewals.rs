@@ -73,6 +73,15 @@ async fn a_ca_is_replaced_under_load_without_a_failed_call() {
     let both = [old_ca.clone(), new_ca.clone()].concat();
     let old_client = world.client().await.unwrap();
     old_client.put("old", "1").await.unwrap();
+    let folder = certs.clone();
+    let read_files = move || {
+        let [ca, certificate, key] =
+            ["ca.pem", "client.pem", "client.key"].map(|it| fs::read(folder.join(it)));
+        Ok(Tls::new(ca?, certificate?, key?))
+    };
+    let rereading = Client::builder(world.endpoints(), read_files().unwrap()).timeout(TEST_TIMEOUT);
+    let rereading = rereading.reload_tls(read_files).connect().await.unwrap();
+    rereading.put("reread", "1").await.unwrap();
 
     // Both CAs are trusted.
     change_and_wait_for_reload(&world, || replace(&certs.join("ca.pem"), &both)).await;
@@ -94,6 +103,10 @@ async fn a_ca_is_replaced_under_load_without_a_failed_call() {
     .await;
     load.more(100).await;
 
+    for name in ["client.key", "client.pem"] {
+        replace(&certs.join(name), &next_ca.read(name));
+    }
+
     // The old CA is removed, which closes all connections with its certificates.
     let marks: Vec<(NodeId, usize)> = world.ids().into_iter().map(|id| (id, world.log_mark(id))).collect();
     change_and_wait_for_reload(&world, || replace(&certs.join("ca.pem"), &new_ca)).await;
@@ -107,6 +120,7 @@ async fn a_ca_is_replaced_under_load_without_a_failed_call() {
     .await;
     let refused = async || old_client.put("old", "2").await.err();
     until("the old client to be rejected", refused).await;
+    rereading.put("reread", "2").await.unwrap();
 
     let ledger = load.stop().await;
     ledger.assert_no_failure();

@@ -5,7 +5,8 @@ use std::env;
 use std::path::PathBuf;
 use std::process::Command;
 
-use raftmap_client::MemberStatus;
+use futures::TryStreamExt;
+use raftmap_client::{Map, MapError, MemberStatus};
 use raftmap_raft::NodeId;
 use raftmap_state::{LEVEL, LEVEL_OF_ELEMENTS};
 
@@ -190,4 +191,35 @@ async fn an_import_from_redis_copies_what_released_servers_can_store() {
         let (code, _, err) = run(&target, arguments);
         assert!(code == Some(1) && err.contains("Upgrade all its servers"), "{arguments:?}: {err}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a released program: .ci/upgrade"]
+async fn typed_maps_work_at_released_servers_and_transactions_once_all_are_upgraded() {
+    let mut world = World::create_for_failover(3, |plan| plan.program = old_binary()).await;
+    world.start_all().await.unwrap();
+    let ids = world.ids();
+    let clients = [world.warm_client_among(&ids).await, world.warm_client_among(&ids).await];
+    // The first releases have only the default map.
+    let counts = clients.each_ref().map(|client| client.typed::<String, u32>(""));
+    let count = async |counts: &Map<String, u32>| {
+        for _ in 0..20 {
+            counts.update("n/busy", |count| count.unwrap_or(0) + 1).await.unwrap();
+        }
+    };
+    let transact = async || -> Result<(), MapError> {
+        clients[0].transaction(async |tx| tx.insert(&counts[0], "n/last", &1)).await
+    };
+    assert!(counts[0].try_insert("n/first", &1).await.unwrap());
+    for (round, id) in (1..).zip(ids.clone()) {
+        futures::future::join_all(counts.iter().cycle().take(4).map(count)).await;
+        let entries: Vec<_> = counts[0].scan().prefix("n/").reverse().iter().try_collect().await.unwrap();
+        assert_eq!(entries, [("n/first".to_owned(), 1), ("n/busy".to_owned(), round * 80)]);
+        assert_eq!(counts[0].scan().prefix("n/").count().await.unwrap(), 2);
+        let refused = transact().await.unwrap_err();
+        assert!(!refused.maybe_applied() && refused.to_string().contains("upgrade all servers"), "{refused}");
+        world.restart_new(id).await;
+    }
+    world.wait_for_level(&ids, LEVEL.into()).await;
+    transact().await.unwrap();
 }

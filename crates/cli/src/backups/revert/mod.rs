@@ -163,10 +163,10 @@ impl Revert {
 
     fn ranges(&self) -> Result<Vec<KeyRange>, Failure> {
         if let Some(prefix) = &self.prefix {
-            return Ok(vec![with_prefix(self.encoding.decode("PREFIX", prefix)?)]);
+            return Ok(vec![with_prefix(self.encoding.decode_prefix("PREFIX", prefix)?)]);
         }
         let keys: BTreeSet<_> =
-            self.keys.iter().map(|key| self.encoding.decode("KEY", key)).collect::<Result<_, _>>()?;
+            self.keys.iter().map(|key| self.encoding.decode_key("KEY", key)).collect::<Result<_, _>>()?;
         Ok(if keys.is_empty() { vec![KeyRange::default()] } else { keys.into_iter().map(only).collect() })
     }
 
@@ -190,7 +190,7 @@ impl Revert {
         let mut lines =
             vec![format!("{}: {}", self.file.display(), check_backups::describe(&backup.summary, &source))];
         lines.extend(self.list(&plan.samples, plan.writes));
-        lines.extend(plan.unknown.iter().map(|key| format!("  ? {}", self.encoding.show(key))));
+        lines.extend(plan.unknown.iter().map(|key| format!("  ? {}", self.encoding.show_key(key))));
         let newer = match (self.remove_newer, self.only_missing) {
             (true, _) => "to delete",
             (_, true) => "newer, and kept",
@@ -236,7 +236,7 @@ impl Revert {
                 _ => '~',
             };
             let of_map = (self.all_maps && !map.is_default()).then(|| format!(" (map {})", map.as_str()));
-            format!("  {sign} {}{}", self.encoding.show(key), of_map.unwrap_or_default())
+            format!("  {sign} {}{}", self.encoding.show_key(key), of_map.unwrap_or_default())
         };
         let more = count - samples.len() as u64;
         samples.iter().map(line).chain((more > 0).then(|| format!("  and {more} more"))).collect()
@@ -281,7 +281,7 @@ impl Revert {
                 ));
             }
         }
-        let unknown = |key: &Bytes| format!("the backup has no such key: {}", self.encoding.show(key));
+        let unknown = |key: &Bytes| format!("the backup has no such key: {}", self.encoding.show_key(key));
         problems.extend(plan.unknown.iter().map(unknown));
         if problems.is_empty() { Ok(()) } else { Err(Failure::NotAsExpected(problems.join("\n"))) }
     }

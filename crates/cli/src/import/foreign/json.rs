@@ -1,11 +1,12 @@
 //! JSON documents: exports of etcd and Consul, arrays of entries, and objects of names and values.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fmt;
 use std::io::{BufRead, Read, Write};
 
 use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::value::RawValue;
 use serde_json::{Map, Value, json};
 
 use super::error::ForeignError;
@@ -170,22 +171,52 @@ where
     }
 }
 
-/// Converts an object whose fields are the entries. Numbers, objects and arrays are imported as they are written.
-pub(super) fn of_object(
-    input: impl Read,
+/// Like [`of_entries`], but a key can be a number, and a value any JSON, which is stored as it is written.
+pub(super) fn of_typed_entries(
+    mut input: impl BufRead,
     output: &mut NumberedLines<impl Write>,
 ) -> Result<(), ForeignError> {
+    type Fields = BTreeMap<String, Box<RawValue>>;
+    let mut write = |fields: Fields| {
+        let field = |(name, written): (String, Box<RawValue>)| {
+            let is_number = written.get().starts_with(|first: char| first == '-' || first.is_ascii_digit());
+            let stays = name == "value" || (name == "key" && is_number);
+            Ok((name, if stays { written.get().into() } else { serde_json::from_str(written.get())? }))
+        };
+        let entry = fields.into_iter().map(field).collect::<Result<_, ForeignError>>()?;
+        Ok(output.write(0, &Value::Object(entry))?)
+    };
+    if input.fill_buf()?.trim_ascii_start().starts_with(b"[") {
+        return serde_json::from_slice::<Vec<Fields>>(&whole_document(input)?)?
+            .into_iter()
+            .try_for_each(write);
+    }
+    serde_json::Deserializer::from_reader(input).into_iter().try_for_each(|fields| write(fields?))
+}
+
+fn whole_document(input: impl Read) -> Result<Vec<u8>, ForeignError> {
     let mut text = Vec::new();
     input.take(OBJECT_BYTES_MAX + 1).read_to_end(&mut text)?;
     if text.len() as u64 > OBJECT_BYTES_MAX {
         return Err(ForeignError::Unusable(format!(
-            "a JSON object has at most {OBJECT_BYTES_MAX} bytes: use one line for each entry, such as {{\"key\": \"a\", \"value\": \"1\"}}"
+            "this JSON has at most {OBJECT_BYTES_MAX} bytes: use one line for each entry, such as {{\"key\": \"a\", \"value\": \"1\"}}"
         )));
     }
+    Ok(text)
+}
+
+/// Converts an object whose fields are the entries. Values are imported as they are written, except that texts lose
+/// their quotes unless it `keeps_types`.
+pub(super) fn of_object(
+    input: impl Read,
+    keeps_types: bool,
+    output: &mut NumberedLines<impl Write>,
+) -> Result<(), ForeignError> {
+    let text = whole_document(input)?;
     // Parse the whole text first, so that a syntax error reports its position in the file.
     serde_json::from_slice::<HashMap<String, IgnoredAny>>(&text)?;
     let mut fields = Fields { text: &text, at: 0 };
-    let mut has_nested = false;
+    let (mut has_nested, mut has_text) = (false, false);
     fields.skip(b'{');
     let (mut number, mut counted_to) = (1, 0);
     while !fields.skip(b'}') {
@@ -195,11 +226,15 @@ pub(super) fn of_object(
         fields.skip(b':');
         let (written, value) = fields.next::<Value>()?;
         let value = match value {
+            _ if keeps_types => String::from_utf8_lossy(written.trim_ascii()).into_owned(),
             Value::Null => {
                 let reason = format!("{name:?} is null: remove it, or use \"\" for an empty value");
                 return Err(ForeignError::Line(number, reason));
             }
-            Value::String(text) => text,
+            Value::String(text) => {
+                has_text = true;
+                text
+            }
             value => {
                 has_nested |= value.is_object() || value.is_array();
                 String::from_utf8_lossy(written.trim_ascii()).into_owned()
@@ -207,6 +242,11 @@ pub(super) fn of_object(
         };
         output.write(number, &json!({ "key": name, "value": value }))?;
         fields.skip(b',');
+    }
+    if has_text {
+        note!(
+            "raftmap: texts are imported without their quotes; for a typed map of a client library, use --typed"
+        );
     }
     if has_nested {
         note!("raftmap: values that are JSON objects or arrays are imported as JSON text");

@@ -25,6 +25,8 @@ pub(super) struct Conversion<'a> {
     pub(super) head: &'a [u8],
     /// Whether the file may consist of keys without values.
     pub(super) allows_empty_values: bool,
+    /// Whether values in JSON are stored as they are written, so that texts keep their quotes.
+    pub(super) keeps_types: bool,
 }
 
 impl Conversion<'_> {
@@ -45,7 +47,8 @@ impl Conversion<'_> {
             InputFormat::Etcd if !is_object => of_etcd_lines(input, lines)?,
             InputFormat::Etcd => json::of_etcd(input, lines)?,
             InputFormat::Consul => json::of_consul(input, lines)?,
-            InputFormat::Json => json::of_object(input, lines)?,
+            InputFormat::Json => json::of_object(input, self.keeps_types, lines)?,
+            InputFormat::Jsonl if self.keeps_types => json::of_typed_entries(input, lines)?,
             InputFormat::Jsonl | InputFormat::Tsv => json::of_entries(input, lines)?,
         }
         // The map's own exports can consist of keys without values.

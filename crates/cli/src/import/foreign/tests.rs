@@ -8,7 +8,7 @@ use crate::import::lines::{Format, Line, Lines};
 use crate::import::redis::redis_copy::{Databases, RedisCopy};
 
 fn conversion(format: InputFormat, head: &[u8]) -> Conversion<'_> {
-    Conversion { format, head, allows_empty_values: false }
+    Conversion { format, head, allows_empty_values: false, keeps_types: false }
 }
 
 /// Returns the entries of a file with their line numbers.

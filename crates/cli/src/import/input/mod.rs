@@ -8,3 +8,4 @@ pub(super) mod hashed;
 pub(super) mod last_lines;
 pub(super) mod source;
 mod tabs;
+pub(super) mod typed;

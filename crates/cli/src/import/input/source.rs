@@ -15,6 +15,7 @@ use raftmap_redis::map_of_database;
 
 use super::detect::{detect_format, is_array, is_env, is_on_several_lines, unusable};
 use super::tabs;
+use super::typed::Typing;
 use crate::exit::Failure;
 use crate::import::foreign::csv::Table;
 use crate::import::foreign::error::ForeignError;
@@ -53,6 +54,7 @@ impl Source {
         path: &Path,
         format: Option<InputFormat>,
         allows_empty_values: bool,
+        mut typing: Typing,
         new_copy: impl FnOnce() -> Result<RedisCopy, Failure>,
     ) -> Result<Sources, Failure> {
         let failed = |error: io::Error| Failure::io("read", path, &error);
@@ -95,17 +97,34 @@ impl Source {
                 );
             }
         }
+        // JSON has types of its own, which only its conversion sees.
+        let keeps_types =
+            matches!(input, InputFormat::Json | InputFormat::Jsonl) && std::mem::take(&mut typing.values);
         let is_native = match input {
             InputFormat::Tsv => true,
-            InputFormat::Jsonl => !is_array(&head) && !is_on_several_lines(&head),
+            InputFormat::Jsonl => !is_array(&head) && !is_on_several_lines(&head) && !keeps_types,
             _ => false,
+        };
+        let invalid = |error: ForeignError| refused(&error, if error.has_line() { ',' } else { ':' });
+        let typed = |mut source: Self| {
+            if typing != Typing::default() {
+                let mut converted = BufWriter::new(temporary().map_err(failed)?);
+                typing.convert(&source.file, source.format, &mut converted).map_err(invalid)?;
+                source = Self::of_copy(converted, 0).map_err(failed)?;
+            }
+            Ok((vec![source], LeftOut::default()))
         };
         if is_native {
             let format = if input == InputFormat::Tsv { Format::Tsv } else { Format::Jsonl };
-            return Ok((vec![Self { file, format, database: 0 }], LeftOut::default()));
+            return typed(Self { file, format, database: 0 });
         }
-        let invalid = |error: ForeignError| refused(&error, if error.has_line() { ',' } else { ':' });
         if matches!(input, InputFormat::Rdb | InputFormat::RedisDump) {
+            if typing != Typing::default() {
+                return Err(refused(
+                    &"a dump of Redis cannot be imported with --typed or --integer-keys",
+                    ':',
+                ));
+            }
             let (mut copy, lines) = (new_copy()?, BufReader::new(&file));
             let converted = if is_rdb {
                 rdb::convert(lines, &mut copy)
@@ -115,10 +134,10 @@ impl Source {
             return converted.map_err(invalid).and_then(|()| Self::of_databases(copy).map_err(failed));
         }
         let mut converted = BufWriter::new(temporary().map_err(failed)?);
-        Conversion { format: input, head: &head, allows_empty_values }
+        Conversion { format: input, head: &head, allows_empty_values, keeps_types }
             .run(BufReader::new(&file), &mut converted)
             .map_err(invalid)?;
-        Ok((vec![Self::of_copy(converted, 0).map_err(failed)?], LeftOut::default()))
+        typed(Self::of_copy(converted, 0).map_err(failed)?)
     }
 
     /// The lines that were copied from another store.

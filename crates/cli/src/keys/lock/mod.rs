@@ -170,7 +170,7 @@ impl Lock {
 
     async fn acquire(&self) -> Result<HeldLock, Failure> {
         let client = self.connect.client().await?;
-        let key = self.encoding.decode("KEY", &self.key)?;
+        let key = self.encoding.decode_key("KEY", &self.key)?;
         let value = match &self.value {
             Some(value) => self.encoding.decode("--value", value)?,
             None => default_lock_value().into(),
