@@ -14,6 +14,10 @@ class List {
   /** @type {Item<T> | undefined} */
   #last;
 
+  get first() {
+    return this.#first?.value;
+  }
+
   /** Appends a value, and returns the argument for `delete`. @param {T} value @returns {Item<T>} */
   add(value) {
     const item = { value, previous: this.#last, next: undefined };

@@ -126,6 +126,15 @@ test("a function runs again if a map is dropped, or an absent key is set, meanwh
   assert.deepEqual([seen, await orders.get("copy")], [[1, undefined, 3], 3]);
 });
 
+test("reads that exceed one response fail even if nobody else writes", async () => {
+  const large = client.typed("large");
+  for (const key of "abcde") await large.set(key, "v".repeat(900_000));
+  const readAll = async (tx) => {
+    for (const key of "abcde") await tx.get(large, key);
+  };
+  await assert.rejects(client.transact(readAll), { name: "NotApplied", code: "TOO_LARGE" });
+});
+
 test("a function never sees an inconsistent state", async (context) => {
   // One token moves between the keys of three maps. The others are absent.
   const placesOf = (each) => times(3, (at) => each.typed(`token-${at}`));

@@ -8,6 +8,7 @@ export type Item<T> = {
 /** A doubly linked list. @template T */
 declare class List<T> {
     #private;
+    get first(): T | undefined;
     /** Appends a value, and returns the argument for `delete`. @param {T} value @returns {Item<T>} */
     add(value: T): Item<T>;
     /** Does nothing if the item is already deleted. @param {Item<T>} item */

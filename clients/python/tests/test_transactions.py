@@ -190,6 +190,17 @@ def test_writes_to_other_keys_are_no_conflict(shop: Shop, other: Shop) -> None:
     assert (shop.stock["sum"], next(runs)) == (11, 1)
 
 
+def test_reads_that_exceed_one_response_fail_even_if_nobody_else_writes(servers: Servers) -> None:
+    with Client(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client:
+        large = client.typed("large", str, str)
+        for key in "abcde":
+            large[key] = "v" * 900_000
+        with pytest.raises(NotApplied) as refused:
+            client.transact(lambda tx: [tx[large][key] for key in "abcde"])
+        large.clear()
+    assert refused.value.code == "TOO_LARGE"
+
+
 def test_misuse_is_refused_and_writes_nothing(shop: Shop, other: Shop) -> None:
     async def later(tx: Any) -> None:
         pass

@@ -14,6 +14,7 @@ from servers import PATIENCE
 from raftmap import AsyncClient
 from raftmap._asyncio import AsyncioTurns
 from raftmap._core import CALLS_MAX
+from raftmap._key_turns import Turn
 
 
 async def cancel(tasks: list[Any]) -> None:
@@ -94,3 +95,22 @@ def test_a_call_waits_beyond_its_timeout_until_the_servers_stop_responding() -> 
         assert await patient is True
 
     asyncio.run(main())
+
+
+def test_a_call_for_several_keys_is_not_passed_by_later_ones() -> None:
+    async def main(address: str) -> None:
+        async with AsyncClient(address, timeout=PATIENCE) as client:
+            turns, order = client._core().key_turns, []
+
+            async def call(keys: str) -> None:
+                turn = Turn()
+                await turns.take(turn, [("", key.encode()) for key in keys], PATIENCE)
+                order.append(keys)
+                await asyncio.sleep(0)
+                turns.end(turn)
+
+            await asyncio.gather(call("a"), call("ab"), call("b"))
+        assert order == ["a", "ab", "b"]
+
+    with MockServer() as server:
+        asyncio.run(main(server.address))

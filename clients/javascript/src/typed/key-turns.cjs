@@ -4,49 +4,57 @@
 
 const { Failed } = require("../attempts.cjs");
 const { RaftmapError } = require("../errors.cjs");
+const { List } = require("../list.cjs");
 const { Patience } = require("../patience.cjs");
-const { Limit, Room, stopOnAbort } = require("../waiting.cjs");
+const { Limit, stopOnAbort } = require("../waiting.cjs");
 
 /** @typedef {import("./draft.cjs").Place} Place */
-/** `lastOwner`: whoever joined last. @typedef {{ room: Room, calls: number, lastOwner?: object }} Queue */
+/** `lastOwner`: whoever joined last. @typedef {{ tickets: List<Ticket>, lastOwner?: object }} Queue */
 
-/** The place of one call in the queues of its keys. */
+/**
+ * The place of one call in the queues of its keys. It joins all at once, so that it waits only for earlier calls. One key after the other,
+ * the waits would multiply.
+ */
 class Ticket {
-  #queues;
+  #places;
   #onLeft;
-  #held = 0;
+  /** In how many queues it is not the first. */
+  #behind;
+  /** @type {((value?: undefined) => void) | undefined} */
+  #wake;
   #isLeft = false;
 
   /** @param {Queue[]} queues @param {() => void} onLeft */
   constructor(queues, onLeft) {
-    this.#queues = queues;
+    this.#behind = queues.filter(({ tickets }) => tickets.first).length;
+    this.#places = queues.map(({ tickets }) => ({ tickets, item: tickets.add(this) }));
     this.#onLeft = onLeft;
-    while (!this.isHeld && queues[this.#held].room.takeAtOnce(1)) this.#held += 1;
   }
 
   /** The number of keys. */
   get size() {
-    return this.#queues.length;
+    return this.#places.length;
   }
 
   /** Whether the call has its turn for all keys. */
   get isHeld() {
-    return this.#held === this.size;
+    return this.#behind === 0;
   }
 
   /** @param {Limit} limit */
   async wait(limit) {
-    while (!this.isHeld) {
-      const { room } = this.#queues[this.#held];
-      await room.take(1, limit);
-      if (this.#isLeft) return room.give(1);
-      this.#held += 1;
-    }
+    if (!this.isHeld) await limit.wait(new Promise((resolve) => (this.#wake = resolve)));
   }
 
   leave() {
+    if (this.#isLeft) return;
     this.#isLeft = true;
-    for (const { room } of this.#queues.slice(0, this.#held)) room.give(1);
+    for (const { tickets, item } of this.#places) {
+      const wasFirst = tickets.first === this;
+      tickets.delete(item);
+      const next = tickets.first;
+      if (wasFirst && next && --next.#behind === 0) next.#wake?.();
+    }
     this.#onLeft();
   }
 }
@@ -73,17 +81,15 @@ class KeyTurns {
 
   /** @param {Place[]} places each once @param {object} [owner] */
   join(places, owner) {
-    // In one order for all calls, so that none wait for each other.
-    const names = places.map(({ name }) => name).sort();
+    const names = places.map(({ name }) => name);
     const queues = names.map((name) => {
       /** @type {Queue} */
-      const queue = this.#queues.get(name) ?? { room: new Room(1), calls: 0 };
+      const queue = this.#queues.get(name) ?? { tickets: new List() };
       this.#queues.set(name, queue);
-      queue.calls += 1;
       queue.lastOwner = owner;
       return queue;
     });
-    return new Ticket(queues, () => queues.forEach((queue, at) => --queue.calls === 0 && this.#queues.delete(names[at])));
+    return new Ticket(queues, () => queues.forEach((queue, at) => !queue.tickets.first && this.#queues.delete(names[at])));
   }
 
   /**

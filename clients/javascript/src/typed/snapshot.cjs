@@ -6,6 +6,9 @@
 /** @typedef {import("./draft.cjs").Place} Place */
 /** @typedef {{ place: Place, entry: Entry | undefined, isUsed: boolean }} Known */
 
+/** The default limit of a response. */
+const RESPONSE_BYTES = 4 << 20;
+
 /** Unwinds the function of a transaction. */
 class Conflict extends Error {
   name = "Conflict";
@@ -15,6 +18,7 @@ class Conflict extends Error {
 class Snapshot {
   #read;
   #revision = 0n;
+  #readBytes = 0;
   /** By the name of the place. @type {Map<string, Known>} */
   #known = new Map();
   /** The keys for the next request, which waits for the one before. @type {{ places: Map<string, Place>, done: Promise<void> } | undefined} */
@@ -63,10 +67,13 @@ class Snapshot {
   /** @param {Place[]} places */
   async #fetch(places) {
     const read = await this.#read(places);
+    for (const entry of read.entries) this.#readBytes += entry ? entry.key.length + entry.value.length : 0;
     if (this.#known.size === 0) return this.adopt(places, read);
     const revision = this.#revision;
     // A key that was last set no later than the snapshot had the same value there. An absent one may have been deleted since.
-    if (read.revision === revision || read.entries.every((entry) => entry && entry.revision <= revision)) return this.adopt(places, { ...read, revision });
+    const fits = read.revision === revision || read.entries.every((entry) => entry && entry.revision <= revision);
+    // Keys that exceed one response would otherwise fail only while others write.
+    if (fits && this.#readBytes <= RESPONSE_BYTES) return this.adopt(places, { ...read, revision });
 
     const earlier = [...this.#known.values()];
     const all = [...earlier.map(({ place }) => place), ...places];

@@ -105,7 +105,7 @@ class Call {
     });
   }
 
-  /** Joins the client's queues for all keys so far. It leaves the others first, so that no calls wait for each other. */
+  /** Joins the client's queues for all keys so far. It leaves the others first, or it would wait for itself. */
   async #queue() {
     if (this.#ticket?.size === this.#keys.size) return;
     this.#ticket?.leave();

@@ -31,8 +31,8 @@ test("calls for the same keys in another order do not block each other, and leav
     ran.push(`${map}:${keys}`);
     await nextTurn();
   });
-  await Promise.all([run("m", ["a"]), run("m", ["a", "b"]), run("m", ["b", "a"]), run("n", ["a"])]);
-  assert.deepEqual([ran, turns.size], [["m:a", "n:a", "m:a,b", "m:b,a"], 0]);
+  await Promise.all([run("m", ["a"]), run("m", ["a", "b"]), run("m", ["b", "a"]), run("m", ["b"]), run("n", ["a"])]);
+  assert.deepEqual([ran, turns.size], [["m:a", "n:a", "m:a,b", "m:b,a", "m:b"], 0]);
 });
 
 test("conflicts that last for the timeout end as not applied, also if the servers have no turns", async (context) => {

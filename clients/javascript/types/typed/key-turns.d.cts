@@ -1,15 +1,18 @@
 export { KeyTurns };
 export { Ticket };
-import { Limit, Room, stopOnAbort } from "../waiting.cjs";
+import { List } from "../list.cjs";
+import { Limit, stopOnAbort } from "../waiting.cjs";
 export type Place = import("./draft.cjs").Place;
 export type Queue = {
-    room: Room;
-    calls: number;
+    tickets: List<Ticket>;
     lastOwner?: object;
 };
 /** @typedef {import("./draft.cjs").Place} Place */
-/** `lastOwner`: whoever joined last. @typedef {{ room: Room, calls: number, lastOwner?: object }} Queue */
-/** The place of one call in the queues of its keys. */
+/** `lastOwner`: whoever joined last. @typedef {{ tickets: List<Ticket>, lastOwner?: object }} Queue */
+/**
+ * The place of one call in the queues of its keys. It joins all at once, so that it waits only for earlier calls. One key after the other,
+ * the waits would multiply.
+ */
 declare class Ticket {
     #private;
     /** @param {Queue[]} queues @param {() => void} onLeft */

@@ -7,9 +7,6 @@ export type Known = {
     entry: Entry | undefined;
     isUsed: boolean;
 };
-/** @typedef {import("../data.cjs").Entry} Entry */
-/** @typedef {import("./draft.cjs").Place} Place */
-/** @typedef {{ place: Place, entry: Entry | undefined, isUsed: boolean }} Known */
 /** Unwinds the function of a transaction. */
 declare class Conflict extends Error {
     name: string;

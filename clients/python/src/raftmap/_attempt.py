@@ -18,6 +18,9 @@ from ._home import Home
 from ._transaction_calls import DELETE, Found, Place, Snapshot, Write
 from ._types import Entry
 
+#: The default limit of a response.
+_RESPONSE_BYTES = 4 << 20
+
 
 class Conflict(Exception):
     """Unwinds a function whose reads are outdated. It runs again, even if it catches this."""
@@ -52,6 +55,7 @@ class Attempt:
         self._validating = core().io.gate(1)
         #: The keys that were read, as they are at `_revision`.
         self.found: Found = {}
+        self._read_bytes = 0
         self.slots: dict[Place, Slot] = {}
         self._origins = Origins()
         #: Objects that were read with another type since, and how they were then.
@@ -158,9 +162,10 @@ class Attempt:
             await self._validating.enter(math.inf)
             try:
                 self.check()
+                is_large = self._is_large_with(read)
                 if not self._revision:
                     self._revision = read.revision
-                elif not self._is_consistent(read):
+                elif is_large or not self._is_consistent(read):
                     read = await self._validate(places)
                 self.found.update(read.found)
             finally:
@@ -175,6 +180,11 @@ class Attempt:
         if read.revision <= self._revision:
             return read.revision == self._revision
         return all(entry and entry.revision <= self._revision for entry in read.found.values())
+
+    def _is_large_with(self, read: Snapshot) -> bool:
+        """Whether all keys may not fit one response. Unchecked, that would fail only while others write."""
+        self._read_bytes += sum(len(entry.key) + len(entry.value) for entry in read.found.values() if entry)
+        return self._read_bytes > _RESPONSE_BYTES
 
     async def _validate(self, places: list[Place]) -> Snapshot:
         """Moves to a later revision, if all that was read is still the same there."""

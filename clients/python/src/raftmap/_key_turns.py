@@ -42,8 +42,12 @@ class KeyTurns:
 
     async def take(self, turn: Turn, places: Iterable[Place], timeout: float, until: float = math.inf) -> bool:
         """Waits for all places, and returns whether it got them by `until`. Call `end` in any case."""
-        for place in sorted(places):
-            if not await self._take_one(turn, place, timeout, until):
+        with self.lock:
+            # All at once, so that a call waits only for earlier ones. One after the other, the waits would multiply.
+            for place in places:
+                turn.places[place] = self._queues.setdefault(place, OrderedDict())[turn] = None
+        for place in turn.places:
+            if not await self._wait_for(turn, place, timeout, until):
                 return False
         return True
 
@@ -67,11 +71,11 @@ class KeyTurns:
         error = outage[1]
         return NotApplied(f"{reason}, which failed: {error.reason}", code=error.code, server=error.server)
 
-    async def _take_one(self, turn: Turn, place: Place, timeout: float, until: float) -> bool:
+    async def _wait_for(self, turn: Turn, place: Place, timeout: float, until: float) -> bool:
         while True:
             with self.lock:
                 queue = self._queues.setdefault(place, OrderedDict())
-                turn.places[place] = queue[turn] = None
+                queue[turn] = None
                 first, now = next(iter(queue)), self._io.now()
                 if first is turn:
                     return True
