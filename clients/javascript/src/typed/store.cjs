@@ -123,7 +123,8 @@ class Store {
     const message = { ...changesOf(drafts)[0], otherwise: drafts.map(({ place }) => ({ get: place.key })) };
     const { succeeded = false, results } = await this.#calls.write("Map/Txn", message, options).catch((error) => {
       // The first release does not know conditions on the expiry, but cannot change one without a new revision either.
-      if (!(error instanceof NotApplied && error.field === "conditions.expected")) throw error;
+      // During its upgrade, the newer servers refuse them.
+      if (!(error instanceof NotApplied && (error.field === "conditions.expected" || error.code === "UNSUPPORTED"))) throw error;
       return this.#calls.write("Map/Txn", { ...message, conditions: message.conditions.filter((condition) => "revision" in condition) }, options);
     });
     return { succeeded, entries: succeeded ? [] : results.map(entryIn) };

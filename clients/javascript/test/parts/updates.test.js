@@ -45,12 +45,14 @@ test("conflicts that last for the timeout end as not applied, also if the server
   assert.equal(sent("Hold").length, 2);
 });
 
-test("a server that knows no conditions on the expiry gets none", async (context) => {
-  const Txn = ({ conditions }) => (conditions.length > 1 ? new Refusal("INVALID", "conditions.expected") : { revision: "6", succeeded: true });
-  const { map, sent } = await start(context, { Txn });
-  assert.equal(await map.update("a", increment), 2);
-  assert.deepEqual(sent("Txn").map(({ conditions }) => conditions.length), [2, 1]);
-});
+for (const refusal of [["INVALID", "conditions.expected"], ["UNSUPPORTED"]]) {
+  test(`a server that refuses conditions on the expiry as ${refusal[0]} gets none`, async (context) => {
+    const Txn = ({ conditions }) => (conditions.length > 1 ? new Refusal(...refusal) : { revision: "6", succeeded: true });
+    const { map, sent } = await start(context, { Txn });
+    assert.equal(await map.update("a", increment), 2);
+    assert.deepEqual(sent("Txn").map(({ conditions }) => conditions.length), [2, 1]);
+  });
+}
 
 test("calls that wait while no write is answered fail together, not one timeout after the other", async (context) => {
   const { map } = await start(context, { Txn: undefined });

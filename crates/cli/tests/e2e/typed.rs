@@ -7,7 +7,7 @@ use futures::TryStreamExt;
 use futures::future::join_all;
 use raftmap::local_cluster::CLIENT;
 use raftmap_client::typed::Transaction;
-use raftmap_client::{Client, Map, MapError};
+use raftmap_client::{Client, Code, Map, MapError};
 
 use crate::support::{TEST_TIMEOUT, World, until};
 
@@ -165,6 +165,22 @@ async fn only_a_loop_that_resumes_survives_its_server() {
     assert!(!plain.await.unwrap_err().maybe_applied());
     assert_eq!(forward.await.unwrap(), Vec::from_iter(1..300));
     assert_eq!(reverse.await.unwrap(), Vec::from_iter((50..299).rev()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_stops_does_not_wait_for_a_slow_loop() {
+    let mut world = World::create_with(1, |_| {}).await;
+    world.start_all().await.unwrap();
+    let map: Map<u32, String> = client(&world, TEST_TIMEOUT).await.typed("");
+    for key in 0..3 {
+        map.insert(key, &"v".repeat(16 << 10)).await.unwrap();
+    }
+    let mut entries = map.iter();
+    entries.try_next().await.unwrap();
+    let id = world.ids()[0];
+    assert!(world.stop(id).await.unwrap().success());
+    let MapError::Call(error) = entries.try_next().await.unwrap_err() else { panic!("a wrong type") };
+    assert_eq!(error.cause().code, Some(Code::SHUTTING_DOWN), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

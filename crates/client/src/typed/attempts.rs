@@ -129,7 +129,11 @@ impl Attempts {
         };
         let answer = match send(changes.clone()).await {
             // The first release knows no conditions on the expiry, but cannot change one without a new revision either.
-            Err(error) if !error.maybe_applied() && error.cause().field == "conditions.expected" => {
+            // During its upgrade, the newer servers refuse them.
+            Err(error)
+                if is_unsupported(&error)
+                    || (!error.maybe_applied() && error.cause().field == "conditions.expected") =>
+            {
                 changes.conditions.retain(|it| !matches!(it.expected, Some(Expected::ExpiresAtMs(_))));
                 send(changes).await?
             }
