@@ -169,3 +169,18 @@ async fn only_a_typed_loop_begins_with_a_small_page() {
     client.scan().await.unwrap();
     assert!(cluster.servers[0].first_page_bytes() >= 256 << 10);
 }
+
+#[tokio::test]
+async fn a_scan_outlasts_a_graceful_goaway() {
+    let cluster = TestCluster::start(1).await;
+    let (client, server) = (filled(&cluster).await, &cluster.servers[0]);
+    server.script(|incoming| if matches!(incoming, Incoming::Scan) { Act::Hold } else { Act::Apply });
+    let mut pages = client.scan().await.unwrap();
+    server.retire_connections();
+    while server.connections() < 2 {
+        client.maps().await.unwrap();
+    }
+    client.put("d", "1").await.unwrap();
+    server.release();
+    assert_eq!(keys(&mut pages).await, ["a", "b/1", "b/2", "c"]);
+}

@@ -94,6 +94,8 @@ struct State {
     watched: Mutex<Vec<WatchRequest>>,
     /// Notified to close all connections.
     cut: watch::Sender<()>,
+    /// Notified to send GOAWAY on all connections.
+    retired: watch::Sender<()>,
     /// Holds the port of a server that was stopped.
     reserved_port: Mutex<Option<TcpSocket>>,
 }
@@ -139,6 +141,7 @@ impl Server {
             watches: Mutex::default(),
             watched: Mutex::default(),
             cut: watch::Sender::new(()),
+            retired: watch::Sender::new(()),
             reserved_port: Mutex::default(),
         });
         let accepting = tokio::spawn(accept(listener, Arc::clone(&state), tls)).abort_handle();
@@ -194,6 +197,11 @@ impl Server {
     /// Closes all connections.
     pub fn cut(&self) {
         self.state.cut.send_replace(());
+    }
+
+    /// Lets the open calls of all connections finish, and accepts no further ones there, as a proxy does.
+    pub fn retire_connections(&self) {
+        self.state.retired.send_replace(());
     }
 
     /// How many streams were opened.
@@ -274,7 +282,7 @@ async fn serve_tcp(tcp: TcpStream, state: Arc<State>, tls: Option<TlsAcceptor>) 
 }
 
 async fn serve(io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, state: Arc<State>) {
-    let mut all_cut = state.cut.subscribe();
+    let (mut all_cut, mut retired) = (state.cut.subscribe(), state.retired.subscribe());
     let this_cut = Arc::new(Notify::new());
     let handler = Arc::new(Handler { state, cut: Arc::clone(&this_cut) });
     let rare =
@@ -286,8 +294,16 @@ async fn serve(io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static, state: 
         .initial_stream_window_size(1 << 20)
         .initial_connection_window_size(16 << 20)
         .serve_connection(TokioIo::new(io), service);
+    let serving = async {
+        let mut connection = std::pin::pin!(connection);
+        tokio::select! {
+            served = &mut connection => return served,
+            _ = retired.changed() => connection.as_mut().graceful_shutdown(),
+        }
+        connection.await
+    };
     tokio::select! {
-        _ = connection => {}
+        _ = serving => {}
         () = this_cut.notified() => {}
         _ = all_cut.changed() => {}
     }
