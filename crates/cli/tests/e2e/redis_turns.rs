@@ -41,24 +41,33 @@ fn start(world: &World, id: NodeId, script: String, words: Vec<String>) -> tokio
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_that_keep_expiring_can_be_deleted_in_every_way() {
     let (world, _network, _) = distant_servers(Duration::from_millis(10)).await;
-    with_addresses(&world, |servers| {
-        let fill = |count: usize| {
-            format!("for n = 1, {count} do redis.call('SET', 'page:' .. n, 'old', 'PX', n * 5) redis.call('SADD', 'tag', 'page:' .. n) end")
-        };
-        let delete_each = |list| format!("for _, key in ipairs(redis.call({list})) do redis.call('DEL', key) end return 'done'");
-        for (server, list) in [(0, "'SMEMBERS', 'tag'"), (1, "'KEYS', 'page:*'")] {
-            let mut client = connect(&servers[server], 1);
-            eval(&mut client, &fill(8000), &["0"]);
-            assert_eq!(eval(&mut client, &delete_each(list), &["1", "tag"]), "done");
+    // Each step takes seconds of processor time, so each has a deadline of its own.
+    let filled = async |server: usize, database, count: usize| {
+        let fill = format!(
+            "for n = 1, {count} do redis.call('SET', 'page:' .. n, 'old', 'PX', n * 5) redis.call('SADD', 'tag', 'page:' .. n) end"
+        );
+        with_addresses(&world, move |servers| {
+            let mut client = connect(&servers[server], database);
+            eval(&mut client, &fill, &["0"]);
+            client
+        })
+        .await
+    };
+    for (server, list) in [(0, "'SMEMBERS', 'tag'"), (1, "'KEYS', 'page:*'")] {
+        let delete_each =
+            format!("for _, key in ipairs(redis.call({list})) do redis.call('DEL', key) end return 'done'");
+        let mut client = filled(server, 1, 8000).await;
+        with_addresses(&world, move |_| {
+            assert_eq!(eval(&mut client, &delete_each, &["1", "tag"]), "done");
             assert_eq!(send(&mut client, "GET page:8000"), ["nil"]);
-        }
-        let mut client = connect(&servers[2], 2);
-        eval(&mut client, &fill(20_000), &["0"]);
-        let pages: Vec<_> = (1..=20_000).map(|nth| format!("page:{nth}")).collect();
-        let replies = send(&mut client, &format!("MULTI, DEL {}, DBSIZE, EXEC", pages.join(" ")));
-        assert!(replies[3].ends_with(" 1]"), "{replies:?}");
-    })
-    .await;
+        })
+        .await;
+    }
+    let mut client = filled(2, 2, 20_000).await;
+    let pages: Vec<_> = (1..=20_000).map(|nth| format!("page:{nth}")).collect();
+    let delete_all = format!("MULTI, DEL {}, DBSIZE, EXEC", pages.join(" "));
+    let replies = with_addresses(&world, move |_| send(&mut client, &delete_all)).await;
+    assert!(replies[3].ends_with(" 1]"), "{replies:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
