@@ -13,7 +13,7 @@ use crate::turns::Name;
 /// A new value, and its time to live if that changes.
 pub(crate) type Updated = (Bytes, Option<Duration>);
 
-/// What a passenger is told. Its closure may borrow from its caller, so it must run there.
+/// What a passenger receives. Its closure may borrow from its caller, so it must run there.
 pub(crate) enum Step {
     /// Run the closure on this value, and reply unless it fails.
     Apply(Option<Bytes>, oneshot::Sender<Updated>),

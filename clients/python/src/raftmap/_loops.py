@@ -40,7 +40,7 @@ class Loop:
             self.pages = await self._open(self._request)
         while True:
             try:
-                page = await self.pages.next(self._io.now() + self._patience)
+                page = await self.pages.next(self._io.now() + self._wait_max)
             except Failed as failed:
                 if not self._resumes:
                     raise _interrupted(failed) from None
@@ -65,7 +65,7 @@ class Loop:
 
     async def _open(self, request: Message) -> Pages:
         core = self._core()
-        self._io, self._patience = core.io, core.timeout if self._timeout is None else self._timeout
+        self._io, self._wait_max = core.io, core.timeout if self._timeout is None else self._timeout
         # A loop must not continue with the entries of a cluster that has replaced its own.
         pages = await core.scan(request, self._timeout, is_paced=True, home=self.pages.home if self.pages else None)
         self.report_at = now() + REPORT_INTERVAL

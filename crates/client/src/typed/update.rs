@@ -126,8 +126,8 @@ impl<T, F: FnMut(Option<&Bytes>) -> Result<(Updated, T), MapError>> Update<'_, F
                 }
             }
             // Only if the other update's caller no longer polls it.
-            let patience = 2 * self.client.timeouts(None).call;
-            let Ok(next) = timeout_at(self.deadline + patience, ticket.steps.recv()).await else {
+            let wait_max = 2 * self.client.timeouts(None).call;
+            let Ok(next) = timeout_at(self.deadline + wait_max, ticket.steps.recv()).await else {
                 return Some(Err(abandoned().into()));
             };
             step = next;
@@ -177,7 +177,7 @@ impl<T, F: FnMut(Option<&Bytes>) -> Result<(Updated, T), MapError>> Update<'_, F
     ) {
         let (mut earlier, began) = (std::mem::take(aboard).into_iter(), Instant::now());
         // Half of it, so that the others can still succeed after one that is no longer polled.
-        let patience = self.client.timeouts(None).call / 2;
+        let wait_max = self.client.timeouts(None).call / 2;
         while aboard.len() < PASSENGERS_MAX
             && let Some(passenger) = earlier.next().or_else(|| {
                 let has_room = !self.is_alone && began.elapsed() < BOARDING_TIME_MAX;
@@ -187,7 +187,7 @@ impl<T, F: FnMut(Option<&Bytes>) -> Result<(Updated, T), MapError>> Update<'_, F
             let (reply, replied) = oneshot::channel();
             let current = updated.as_ref().map(|(value, _)| value).or(stored.as_ref());
             drop(passenger.send(Step::Apply(current.cloned(), reply)));
-            match tokio::time::timeout(patience, replied).await {
+            match tokio::time::timeout(wait_max, replied).await {
                 Ok(Ok((value, ttl))) => *updated = Some((value, ttl.or(updated.take().and_then(|it| it.1)))),
                 Ok(Err(_failed)) => {}
                 Err(_) => continue,

@@ -64,7 +64,7 @@ impl Node {
         }
     }
 
-    /// A turn is of no use if its commit is refused.
+    /// Refuses a turn whose commit would be refused.
     async fn check_map_txn_level(&self, call: &Call) -> Result<(), Failure> {
         if self.feature_level() < LEVEL_OF_MAP_TXNS {
             // This server may lag.

@@ -25,7 +25,7 @@ use crate::front::port::callers::access::Caller;
 use crate::front::port::memory::budget::Reservation;
 use crate::front::port::memory::stall::Stall;
 
-/// How many loops a server keeps, for each scan that it allows. Further ones count as scans, and give way as soon.
+/// How many loops a server keeps, for each scan that it allows. Further ones count as scans, without a grace time.
 pub(crate) const LOOPS_PER_SCAN: usize = 4;
 
 /// A server that stops still serves the clients that ask for their pages within this time.
@@ -69,9 +69,9 @@ pub(crate) async fn open<N: ReadAndWrite>(
     let page_bytes_max = calls.config.scan_page_bytes.min(calls.node.limits().answer_bytes_max);
     let input = convert::scan(request, page_bytes_max, arrival, calls.node.limits())?;
     // Not the stall of the request: the connection ends that whenever it looks for the next page.
-    let patient = Stall::with_patience(calls.config.scan_stall_timeout);
+    let of_loop = Stall::with_grace(calls.config.scan_stall_timeout);
     let place =
-        take_place_in(&calls.loops, calls, &patient).or_else(|_| take_place(calls, &Arc::default()))?;
+        take_place_in(&calls.loops, calls, &of_loop).or_else(|_| take_place(calls, &Arc::default()))?;
     let stall = Arc::clone(&place.stall);
     let (sender, pages) = page_channel(calls, caller, &input, share);
     let cursor =

@@ -113,16 +113,16 @@ impl Budget {
 
     /// Frees what the longest stalled holder has. Returns false if none is stalled.
     pub(crate) fn reclaim(&self) -> bool {
-        self.reclaim_after(|stall| stall.patience)
+        self.reclaim_after(|stall| stall.grace)
     }
 
-    /// Like [`Self::reclaim`], with no more patience for any holder than for others.
+    /// Like [`Self::reclaim`], without the grace time of any holder.
     pub(crate) fn reclaim_urgently(&self) -> bool {
         self.reclaim_after(|_| Duration::ZERO)
     }
 
-    fn reclaim_after(&self, patience: fn(&Stall) -> Duration) -> bool {
-        while let Some((since, holder)) = self.next_stalled(patience) {
+    fn reclaim_after(&self, grace: fn(&Stall) -> Duration) -> bool {
+        while let Some((since, holder)) = self.next_stalled(grace) {
             let is_stalled =
                 |holder: &Arc<Reservation>| holder.bytes() > 0 && holder.stall.since() == Some(since);
             if holder.upgrade().filter(is_stalled).is_some_and(|holder| holder.give_way()) {
@@ -152,7 +152,7 @@ impl Budget {
         }
     }
 
-    fn next_stalled(&self, patience: fn(&Stall) -> Duration) -> Option<(Instant, Weak<Reservation>)> {
+    fn next_stalled(&self, grace: fn(&Stall) -> Duration) -> Option<(Instant, Weak<Reservation>)> {
         let (mut holders, now) = (self.holders(), Instant::now());
         if !holders.stalled.is_empty() || holders.searched_at.is_some_and(|at| now < at + SEARCH_INTERVAL) {
             return holders.stalled.pop();
@@ -164,7 +164,7 @@ impl Budget {
         let stalled_since = |holder: &Weak<Reservation>| {
             let holder = holder.upgrade().filter(|it| it.bytes() > 0)?;
             let is_long =
-                |since: &Instant| now - *since >= STALLED_AFTER.saturating_add(patience(&holder.stall));
+                |since: &Instant| now - *since >= STALLED_AFTER.saturating_add(grace(&holder.stall));
             holder.stall.since().filter(is_long)
         };
         let mut stalled: Vec<_> =
@@ -376,11 +376,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_patient_holder_gives_way_early_only_if_it_is_urgent() {
+    async fn a_holder_with_a_grace_time_gives_way_early_only_if_it_is_urgent() {
         let budget = Budget::new(1);
-        let (patient, client) = (budget.share(&Stall::with_patience(Duration::MAX)), Arc::new(Notify::new()));
-        patient.grow(1).unwrap();
-        patient.stall.begin(Arc::<Notify>::downgrade(&client));
+        let (holder, client) = (budget.share(&Stall::with_grace(Duration::MAX)), Arc::new(Notify::new()));
+        holder.grow(1).unwrap();
+        holder.stall.begin(Arc::<Notify>::downgrade(&client));
         tokio::time::sleep(STALLED_AFTER).await;
         assert!(!budget.reclaim());
         tokio::time::sleep(SEARCH_INTERVAL).await;

@@ -28,12 +28,12 @@ impl Waiter for Notify {
 pub(crate) struct Stall {
     waiting: Mutex<Option<(Instant, Weak<dyn Waiter>)>>,
     /// How much longer than others its client may take, unless the process is about to run out of memory.
-    pub(super) patience: Duration,
+    pub(super) grace: Duration,
 }
 
 impl Stall {
-    pub(crate) fn with_patience(patience: Duration) -> Arc<Self> {
-        Arc::new(Self { patience, ..Self::default() })
+    pub(crate) fn with_grace(grace: Duration) -> Arc<Self> {
+        Arc::new(Self { grace, ..Self::default() })
     }
 
     fn waiting(&self) -> MutexGuard<'_, Option<(Instant, Weak<dyn Waiter>)>> {
