@@ -69,7 +69,7 @@ for place in 1 2 3; do
   if [ -e "$server/node/identity" ]; then
     touch "$authority/began-$id"
   elif [ -e "$authority/began-$id" ]; then
-    echo "server $id has lost its volume and cannot start: replace it (see \"Lost volume\" in docs/deploy.md)" >&2
+    echo "server $id has lost its volume and cannot start: replace it (see \"Lost volume\" in docs/containers.md)" >&2
   else
     found_or_join "$place" "$id"
     touch "$authority/began-$id"

@@ -1,4 +1,4 @@
-# Three servers on one machine, for development. For the commands, see docs/deploy.md.
+# Three servers on one machine, for development. For the commands, see docs/containers.md.
 # The cluster tolerates the loss of one container or volume, but not of the machine.
 name: raftmap
 
@@ -46,7 +46,7 @@ services:
     <<: [*image, *confined]
     user: "0:0"
     environment:
-      # To replace a server that lost its volume, change its ID: see docs/deploy.md.
+      # To replace a server that lost its volume, change its ID: see docs/containers.md.
       RAFTMAP_IDS: ${RAFTMAP_IDS:-1 2 3}
       # If it is empty, the previous password stays. The first one is then random.
       RAFTMAP_REDIS_PASSWORD: ${RAFTMAP_REDIS_PASSWORD:-}

@@ -1,4 +1,4 @@
-# Three servers in the namespace raftmap. Before you apply this file, create the Secret raftmap-certs: see docs/deploy.md.
+# Three servers in the namespace raftmap. Before you apply this file, create the Secret raftmap-certs: see docs/deploy-kubernetes.md.
 apiVersion: v1
 kind: Namespace
 metadata:

@@ -55,8 +55,16 @@ mod settings;
 use std::path::PathBuf;
 
 /// Pages whose commands need containers or several machines, install a package, or build and test the repository.
-const SKIPPED_PAGES: [&str; 6] =
-    ["deploy.md", "javascript.md", "jobs.md", "kubernetes.md", "python.md", "testing.md"];
+const SKIPPED_PAGES: [&str; 8] = [
+    "containers.md",
+    "deploy-kubernetes.md",
+    "deploy.md",
+    "javascript.md",
+    "jobs.md",
+    "kubernetes.md",
+    "python.md",
+    "testing.md",
+];
 
 /// The number of `norun` blocks: their commands need other machines or the network, or change the reader's shell.
 const NORUN_BLOCKS: usize = 11;
