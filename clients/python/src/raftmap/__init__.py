@@ -10,6 +10,8 @@
 `AsyncClient` is the same for `asyncio`. The client finds the leader, moves to another server if one fails, and retries
 until the timeout. A retried write is applied once. If a write fails, `NotApplied` says that it was not applied, and
 `OutcomeUnknown` that it may have been.
+
+PYTEST_DONT_REWRITE: without this word, pytest warns if a package with a plugin was imported before it started.
 """
 
 from ._async_client import AsyncClient, AsyncScan
