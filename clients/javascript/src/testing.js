@@ -1,0 +1,3 @@
+// `raftmap/testing` for `import`: see testing.cjs.
+
+export * from "./testing.cjs";

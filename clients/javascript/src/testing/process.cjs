@@ -1,0 +1,136 @@
+// The process of a temporary server: `raftmap dev --for-test`.
+//
+// The server prints its addresses when it is ready. When its input ends, it deletes its data and exits. Only this process has the other end
+// of that input, so the system ends it even if this process is killed.
+
+"use strict";
+
+const { spawn } = require("node:child_process");
+const process = require("node:process");
+const { clearTimeout, setTimeout } = require("node:timers");
+const { getSystemErrorMap } = require("node:util");
+const { HOW_TO_INSTALL } = require("./program.cjs");
+
+/** To start, and to stop. Generous, because a busy machine must not fail a test. */
+const TIMEOUT_MS = 60_000;
+/** To exit after a start that failed. */
+const GRACE_MS = 5000;
+/** The most characters that are kept of the server's output. */
+const OUTPUT_MAX = 4096;
+
+/** @typedef {{ endpoint: string, redis: string, etcd: string }} Addresses */
+
+class ServerProcess {
+  #name;
+  #timeoutMs;
+  #child;
+  #log = "";
+  /** Such as "exited with code 1". @type {Promise<string>} */
+  #exit;
+  /** @type {Promise<void> | undefined} */
+  #stopping;
+
+  /** @param {import("./program.cjs").Program} program */
+  constructor({ path, origin }, timeoutMs = TIMEOUT_MS) {
+    this.#name = `${path} (from ${origin})`;
+    this.#timeoutMs = timeoutMs;
+    const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("RAFTMAP_")));
+    try {
+      this.#child = spawn(path, ["dev", "--for-test"], { env });
+    } catch (error) {
+      throw this.#cannotRun(error);
+    }
+    this.#exit = new Promise((resolve) => {
+      this.#child.on("close", (code, signal) => resolve(signal ? `was killed by ${signal}` : `exited with code ${code}`));
+    });
+  }
+
+  /** Waits for the server's addresses. From then on, it does not keep this process running. @returns {Promise<Addresses>} */
+  async ready() {
+    const child = this.#child;
+    await new Promise((resolve, reject) => child.on("spawn", resolve).on("error", (error) => reject(this.#cannotRun(error))));
+    child.stderr.setEncoding("utf8").on("data", (text) => (this.#log = (this.#log + text).slice(-OUTPUT_MAX)));
+    const line = await within(this.#timeoutMs, firstLine(child.stdout));
+    const addresses = addressesIn(line);
+    if (addresses) {
+      for (const handle of [child, ...child.stdio]) /** @type {{ unref(): void }} */ (handle).unref();
+      return addresses;
+    }
+    const exit = await this.#waitForExit(Math.min(GRACE_MS, this.#timeoutMs));
+    if (line === undefined) throw this.#error(`was not ready within ${this.#timeoutMs / 1000} s`);
+    if (line) throw this.#error(`printed "${line.trim()}" instead of its addresses`, HOW_TO_INSTALL);
+    if (this.#log.includes("unexpected argument '--for-test'")) {
+      throw new Error(`${this.#name} is too old: it lacks \`dev --for-test\`.\n${HOW_TO_INSTALL}`);
+    }
+    throw this.#error(`${exit ?? "closed its output"} before it was ready`);
+  }
+
+  /** Only the first call reports a failure. */
+  async stop() {
+    if (this.#stopping) return await this.#stopping.catch(() => {});
+    this.#stopping = this.#waitForExit(this.#timeoutMs).then((exit) => {
+      if (exit === undefined) throw this.#error(`did not stop within ${this.#timeoutMs / 1000} s, and was killed`);
+      if (this.#child.exitCode !== 0) throw this.#error(`${exit} during the test`);
+    });
+    await this.#stopping;
+  }
+
+  /** Ends the server's input, and returns how it exited; nothing if it had to be killed. @param {number} ms */
+  async #waitForExit(ms) {
+    this.#child.stdin.destroy();
+    const exit = await within(ms, this.#exit);
+    if (exit !== undefined) return exit;
+    this.#child.kill("SIGKILL");
+    // A process that it has started can keep these open.
+    for (const stream of this.#child.stdio) stream?.destroy();
+    await within(ms, this.#exit);
+    return undefined;
+  }
+
+  /** @param {any} error */
+  #cannotRun(error) {
+    const reason = getSystemErrorMap().get(error.errno)?.[1] ?? error.message;
+    return new Error(`cannot run ${this.#name}: ${reason}.\n${HOW_TO_INSTALL}`);
+  }
+
+  /** @param {string} problem */
+  #error(problem, advice = "") {
+    return new Error([`${this.#name} ${problem}.`, this.#log.trim(), advice].filter(Boolean).join("\n"));
+  }
+}
+
+/** Empty if the stream ends without output. @param {import("node:stream").Readable} stream @returns {Promise<string>} */
+function firstLine(stream) {
+  let text = "";
+  return new Promise((resolve) => {
+    stream.setEncoding("utf8").on("close", () => resolve(text)).on("data", (more) => {
+      text = (text + more).slice(0, OUTPUT_MAX);
+      if (text.includes("\n") || text.length === OUTPUT_MAX) resolve(text.slice(0, text.indexOf("\n") + 1 || undefined));
+    });
+  });
+}
+
+/** @param {string | undefined} line @returns {Addresses | undefined} */
+function addressesIn(line = "") {
+  try {
+    const { endpoint, redis, etcd } = JSON.parse(line);
+    return endpoint && redis && etcd ? { endpoint, redis, etcd } : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+/** Nothing if it takes longer. Keeps this process running meanwhile. @template T @param {number} ms @param {Promise<T>} promise */
+async function within(ms, promise) {
+  /** @type {NodeJS.Timeout | undefined} */
+  let timer;
+  /** @type {Promise<undefined>} */
+  const timeout = new Promise((resolve) => (timer = setTimeout(() => resolve(undefined), ms)));
+  try {
+    return await Promise.race([promise, timeout]);
+  } finally {
+    clearTimeout(timer);
+  }
+}
+
+exports.ServerProcess = ServerProcess;

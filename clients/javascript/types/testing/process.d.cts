@@ -1,0 +1,16 @@
+export { ServerProcess };
+export type Addresses = {
+    endpoint: string;
+    redis: string;
+    etcd: string;
+};
+/** @typedef {{ endpoint: string, redis: string, etcd: string }} Addresses */
+declare class ServerProcess {
+    #private;
+    /** @param {import("./program.cjs").Program} program */
+    constructor({ path, origin }: import("./program.cjs").Program, timeoutMs?: number);
+    /** Waits for the server's addresses. From then on, it does not keep this process running. @returns {Promise<Addresses>} */
+    ready(): Promise<Addresses>;
+    /** Only the first call reports a failure. */
+    stop(): Promise<void>;
+}
