@@ -5,6 +5,7 @@
 const dns = require("node:dns");
 const { readFile } = require("node:fs/promises");
 const { performance } = require("node:perf_hooks");
+const process = require("node:process");
 
 const TIMEOUT_MS = 500; // for each name server
 
@@ -62,7 +63,8 @@ class Lookup {
 
 /** @param {string} host */
 async function isInHostsFile(host) {
-  const text = await readFile("/etc/hosts", "utf8").catch(() => "");
+  const path = process.platform === "win32" ? `${process.env.SystemRoot}/System32/drivers/etc/hosts` : "/etc/hosts";
+  const text = await readFile(path, "utf8").catch(() => "");
   const names = text.split("\n").flatMap((line) => line.replace(/#.*/, "").trim().split(/\s+/).slice(1));
   return names.some((name) => name.toLowerCase() === host.toLowerCase());
 }

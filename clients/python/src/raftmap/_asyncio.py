@@ -89,6 +89,7 @@ class AsyncioChannel:
         self._loop = asyncio.get_running_loop()
         self._reading: asyncio.Task[None] | None = None
         self._sending: asyncio.Task[None] | None = None
+        self._is_closed = False
 
     def start(self, receiver: Receiver) -> None:
         self._reading = asyncio.ensure_future(self._read(receiver))
@@ -114,6 +115,8 @@ class AsyncioChannel:
 
     def _tick(self, receiver: Receiver) -> None:
         self._ticking = Timer(self._loop, TICK, self._tick, receiver)
+        if self._is_closed and self._reading:
+            self._reading.cancel()
         receiver.tick()
 
     def read_until(self, is_over: Callable[[], object], until: float) -> None:
@@ -148,7 +151,8 @@ class AsyncioChannel:
         self._sending = None
 
     def close(self) -> None:
-        # This wakes the task that reads.
+        # This wakes the task that reads. On Windows, it does so only if the server responds; otherwise `_tick` does.
+        self._is_closed = True
         with suppress(OSError):
             self._raw.shutdown(socket.SHUT_RDWR)
 

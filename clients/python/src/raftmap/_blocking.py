@@ -51,7 +51,7 @@ class BlockingChannel:
         self._is_readable, self._is_writable = _readiness(raw, to_write=False), _readiness(raw, to_write=True)
         #: Wakes the thread.
         self._wanted = threading.Event()
-        self._is_lost = False
+        self._is_lost = self._is_closed = False
 
     def start(self, receiver: Receiver) -> None:
         self._receiver = receiver
@@ -104,7 +104,9 @@ class BlockingChannel:
     def _read(self, seconds: float) -> bool:
         """Passes on what arrives within this time, and returns whether anything did. The caller holds `_reading`."""
         if not self._is_readable(seconds * 1000):
-            if seconds:
+            if self._is_closed:
+                self._lose(None)
+            elif seconds:
                 self._receiver.tick()
             return False
         try:
@@ -156,7 +158,8 @@ class BlockingChannel:
                     raise TimeoutError from None
 
     def close(self) -> None:
-        # This wakes whoever reads.
+        # This wakes whoever reads. On Windows, it does so only if the server responds; otherwise the flag is noticed.
+        self._is_closed = True
         with suppress(OSError):
             self._raw.shutdown(socket.SHUT_RDWR)
         self._wanted.set()

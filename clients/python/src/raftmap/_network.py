@@ -7,6 +7,7 @@ import os
 import re
 import socket
 import ssl
+import sys
 import threading
 from collections.abc import Awaitable
 from contextlib import suppress
@@ -394,7 +395,7 @@ def _certificate_refused(server: str, error: ssl.SSLError) -> Failed:
 def _describe(error: OSError) -> str:
     if isinstance(error, ssl.SSLError):
         return (error.reason or str(error)).replace("_", " ").lower()
-    # Event loops put their own texts into the error.
-    if error.errno and not isinstance(error, socket.gaierror):
+    # Event loops put their own texts into the error. On Windows, `strerror` knows no errors of sockets.
+    if error.errno and not isinstance(error, socket.gaierror) and sys.platform != "win32":
         return os.strerror(error.errno)
     return error.strerror or str(error)
