@@ -21,7 +21,7 @@ def add(wheel: ZipFile, name: str, content: bytes, mode: int) -> str:
     time_s = max(int(os.environ["SOURCE_DATE_EPOCH"]), EARLIEST_TIME_S)
     entry = ZipInfo(name, time.gmtime(time_s)[:6])
     entry.external_attr = mode << 16
-    wheel.writestr(entry, content, ZIP_DEFLATED)
+    wheel.writestr(entry, content, ZIP_DEFLATED, compresslevel=4)
     digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).rstrip(b"=").decode()
     return f"{name},sha256={digest},{len(content)}\n"
 
