@@ -16,6 +16,11 @@ cluster=shop
 owner=10001:10001 # the user in the image
 authority=$dir/authority clients=$dir/clients
 
+if [[ ! ${ids[*]} =~ ^[0-9]+\ [0-9]+\ [0-9]+$ ]] || ((ids[0] == ids[1] || ids[0] == ids[2] || ids[1] == ids[2])); then
+  echo "RAFTMAP_IDS must be three different numbers, not '$RAFTMAP_IDS': correct it in deploy/.env" >&2
+  exit 2
+fi
+
 # make NAME OPTION...: creates the certificate of NAME if it is missing.
 make() {
   [ -e "$authority/$1.pem" ] || raftmap certs --cluster "$cluster" --out "$authority" "${@:2}"
@@ -30,13 +35,18 @@ copy() {
 # member PLACE ID: the member's addresses. Servers connect to its service name, clients to its port on this machine.
 member() { echo "$2=server-$1:7001,127.0.0.1:7${1}00"; }
 
-founders=()
-for place in 1 2 3; do founders+=(--member "$(member "$place" "$place")"); done
+# A new cluster starts with the current IDs, because deploy/.env outlives `down --volumes`. Earlier releases recorded none.
+compgen -G "$authority/began-*" >/dev/null || echo "${ids[*]}" >"$authority/initial-ids"
+initial_ids=(1 2 3)
+[ ! -e "$authority/initial-ids" ] || read -r -a initial_ids <"$authority/initial-ids"
 
-# found_or_join PLACE ID: creates the data directory of a new server: an initial member (1 to 3) or one that joins.
+founders=()
+for place in 1 2 3; do founders+=(--member "$(member "$place" "${initial_ids[place - 1]}")"); done
+
+# found_or_join PLACE ID: creates the data directory of a new server: an initial member or one that joins.
 found_or_join() {
   local data=$dir/server-$1/node
-  if [ "$2" -le 3 ]; then
+  if [ "$2" = "${initial_ids[$1 - 1]}" ]; then
     raftmap init --cluster "$cluster" --data "$data" --id "$2" "${founders[@]}"
   else
     raftmap init --join server-1:7100,server-2:7200,server-3:7300 --certs "$dir/server-$1/certs" \
@@ -76,3 +86,4 @@ for place in 1 2 3; do
   fi
 done
 chown -R "$owner" "$clients" "$dir"/server-{1,2,3}
+chmod u=rwx,go=,-t "$dir"/server-{1,2,3}

@@ -2,11 +2,10 @@
 # The cluster tolerates the loss of one container or volume, but not of the machine.
 name: raftmap
 
+# server-1 builds the image for all services: concurrent builds of one tag can fail. No registry has it.
 x-image: &image
   image: raftmap
-  build:
-    context: ..
-    dockerfile: deploy/Dockerfile
+  pull_policy: never
 
 x-confined: &confined
   read_only: true
@@ -19,9 +18,6 @@ x-server: &server
     setup:
       condition: service_completed_successfully
   tmpfs: [/tmp]
-  # For client connections, the peer connections and the data files.
-  ulimits:
-    nofile: 65536
   # Time to transfer leadership and finish requests (--shutdown-timeout-ms, 10 s).
   stop_grace_period: 30s
   # Docker waits longer before each restart, up to a minute.
@@ -66,6 +62,9 @@ services:
   # The same holds for its Redis port. For Sentinel clients in other containers, set REDIS_HOST_1=server-1, and so on.
   server-1:
     <<: *server
+    build:
+      context: ..
+      dockerfile: deploy/Dockerfile
     command: >-
       serve --data /data/node --certs /data/certs --client-listen 0.0.0.0:7100 --peer-listen 0.0.0.0:7001 --metrics-listen 0.0.0.0:7002
       --redis-listen 0.0.0.0:7179 --redis-advertise ${REDIS_HOST_1:-127.0.0.1}:7179 --redis-plaintext --redis-password-file /data/redis-password
@@ -90,9 +89,9 @@ services:
   cli:
     <<: [*image, *confined]
     profiles: [cli]
-    network_mode: host
+    # By name, not through the published ports: with Docker Desktop, a container's host is a virtual machine.
     environment:
-      RAFTMAP_ENDPOINTS: 127.0.0.1:7100,127.0.0.1:7200,127.0.0.1:7300
+      RAFTMAP_ENDPOINTS: server-1:7100,server-2:7200,server-3:7300
       RAFTMAP_CERTS: /clients
       RAFTMAP_AS: admin
     tmpfs: [/data, /tmp]
