@@ -44,7 +44,6 @@ class ServerProcess:
         self._files = ExitStack()
 
     def start(self) -> Addresses:
-        _running.add(self)
         try:
             self._spawn()
             return self._read_addresses()
@@ -54,9 +53,9 @@ class ServerProcess:
             raise
 
     def stop(self) -> None:
-        if self not in _running or self._owner != os.getpid():
-            return
         try:
+            if self not in _running or self._owner != os.getpid():
+                return
             code = self._wait_for_exit(TIMEOUT)
             if code is None:
                 raise self._error(f"did not stop within {TIMEOUT:g} s, and was killed")
@@ -67,7 +66,8 @@ class ServerProcess:
 
     def abandon(self) -> None:
         """In a forked process, which must neither stop its parent's server nor keep it running."""
-        self._release()
+        # The log stays open: with gevent, this process may be about to become the server.
+        self._socket.close()
         if self._child:
             # Finds that it is not a child of this process, which prevents a `ResourceWarning`.
             self._child.poll()
@@ -78,6 +78,7 @@ class ServerProcess:
         self._log = self._files.enter_context(tempfile.TemporaryFile())  # noqa: SIM115
         self._socket, theirs = socket.socketpair()
         self._files.enter_context(self._socket)
+        _running.add(self)
         with theirs:
             # gevent and `socket.setdefaulttimeout` make sockets non-blocking.
             os.set_blocking(theirs.fileno(), True)

@@ -9,8 +9,8 @@ import sys
 from typing import NamedTuple
 
 HOW_TO_INSTALL = """Get the program in one of these ways (see docs/install.md in raftmap's repository):
-- Install the server's wheel from its file: pip install ./raftmap_server-*.whl
-- Build it in a clone of the repository: cargo install --locked --path crates/cli
+- On Linux, in the folder of the release files: pip install ./raftmap_server-*_"$(uname -m)".whl
+- In a clone of the repository: cargo install --locked --path crates/cli
 - Set RAFTMAP_BIN to the path of a program that you have."""
 
 
