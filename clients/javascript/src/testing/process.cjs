@@ -22,7 +22,6 @@ const OUTPUT_MAX = 4096;
 
 class ServerProcess {
   #name;
-  #timeoutMs;
   #child;
   #log = "";
   /** Such as "exited with code 1". @type {Promise<string>} */
@@ -31,9 +30,8 @@ class ServerProcess {
   #stopping;
 
   /** @param {import("./program.cjs").Program} program */
-  constructor({ path, origin }, timeoutMs = TIMEOUT_MS) {
+  constructor({ path, origin }) {
     this.#name = `${path} (from ${origin})`;
-    this.#timeoutMs = timeoutMs;
     const env = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("RAFTMAP_")));
     try {
       this.#child = spawn(path, ["dev", "--for-test"], { env });
@@ -46,18 +44,18 @@ class ServerProcess {
   }
 
   /** Waits for the server's addresses. From then on, it does not keep this process running. @returns {Promise<Addresses>} */
-  async ready() {
+  async ready(timeoutMs = TIMEOUT_MS) {
     const child = this.#child;
     await new Promise((resolve, reject) => child.on("spawn", resolve).on("error", (error) => reject(this.#cannotRun(error))));
     child.stderr.setEncoding("utf8").on("data", (text) => (this.#log = (this.#log + text).slice(-OUTPUT_MAX)));
-    const line = await within(this.#timeoutMs, firstLine(child.stdout));
+    const line = await within(timeoutMs, firstLine(child.stdout));
     const addresses = addressesIn(line);
     if (addresses) {
-      for (const handle of [child, ...child.stdio]) /** @type {{ unref(): void }} */ (handle).unref();
+      for (const handle of this.#handles) handle.unref();
       return addresses;
     }
-    const exit = await this.#waitForExit(Math.min(GRACE_MS, this.#timeoutMs));
-    if (line === undefined) throw this.#error(`was not ready within ${this.#timeoutMs / 1000} s`);
+    const exit = await this.#waitForExit(Math.min(GRACE_MS, timeoutMs));
+    if (line === undefined) throw this.#error(`was not ready within ${timeoutMs / 1000} s`);
     if (line) throw this.#error(`printed "${line.trim()}" instead of its addresses`, HOW_TO_INSTALL);
     if (this.#log.includes("unexpected argument '--for-test'")) {
       throw new Error(`${this.#name} is too old: it lacks \`dev --for-test\`.\n${HOW_TO_INSTALL}`);
@@ -66,10 +64,10 @@ class ServerProcess {
   }
 
   /** Only the first call reports a failure. */
-  async stop() {
+  async stop(timeoutMs = TIMEOUT_MS) {
     if (this.#stopping) return await this.#stopping.catch(() => {});
-    this.#stopping = this.#waitForExit(this.#timeoutMs).then((exit) => {
-      if (exit === undefined) throw this.#error(`did not stop within ${this.#timeoutMs / 1000} s, and was killed`);
+    this.#stopping = this.#waitForExit(timeoutMs).then((exit) => {
+      if (exit === undefined) throw this.#error(`did not stop within ${timeoutMs / 1000} s, and was killed`);
       if (this.#child.exitCode !== 0) throw this.#error(`${exit} during the test`);
     });
     await this.#stopping;
@@ -77,6 +75,7 @@ class ServerProcess {
 
   /** Ends the server's input, and returns how it exited; nothing if it had to be killed. @param {number} ms */
   async #waitForExit(ms) {
+    for (const handle of this.#handles) handle.ref();
     this.#child.stdin.destroy();
     const exit = await within(ms, this.#exit);
     if (exit !== undefined) return exit;
@@ -85,6 +84,11 @@ class ServerProcess {
     for (const stream of this.#child.stdio) stream?.destroy();
     await within(ms, this.#exit);
     return undefined;
+  }
+
+  /** What keeps this process running. */
+  get #handles() {
+    return [this.#child, .../** @type {import("node:net").Socket[]} */ ([this.#child.stdin, this.#child.stdout, this.#child.stderr])];
   }
 
   /** @param {any} error */
@@ -120,7 +124,7 @@ function addressesIn(line = "") {
   }
 }
 
-/** Nothing if it takes longer. Keeps this process running meanwhile. @template T @param {number} ms @param {Promise<T>} promise */
+/** Nothing if it takes longer. @template T @param {number} ms @param {Promise<T>} promise */
 async function within(ms, promise) {
   /** @type {NodeJS.Timeout | undefined} */
   let timer;

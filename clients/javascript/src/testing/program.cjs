@@ -8,8 +8,8 @@ const { delimiter, join, resolve } = require("node:path");
 const process = require("node:process");
 
 const HOW_TO_INSTALL = `Get the program in one of these ways (see docs/install.md in raftmap's repository):
-- Install the server's packages from their files: npm install --save-dev ./raftmap-server-*.tgz
-- Build it in a clone of the repository: cargo install --locked --path crates/cli
+- On Linux, with the release files in your project's folder: npm install --save-dev ./raftmap-server-*.tgz
+- In a clone of the repository: cargo install --locked --path crates/cli
 - Set RAFTMAP_BIN to the path of a program that you have.`;
 
 /** @typedef {{ path: string, origin: string }} Program */

@@ -8,9 +8,9 @@ export type Addresses = {
 declare class ServerProcess {
     #private;
     /** @param {import("./program.cjs").Program} program */
-    constructor({ path, origin }: import("./program.cjs").Program, timeoutMs?: number);
+    constructor({ path, origin }: import("./program.cjs").Program);
     /** Waits for the server's addresses. From then on, it does not keep this process running. @returns {Promise<Addresses>} */
-    ready(): Promise<Addresses>;
+    ready(timeoutMs?: number): Promise<Addresses>;
     /** Only the first call reports a failure. */
-    stop(): Promise<void>;
+    stop(timeoutMs?: number): Promise<void>;
 }

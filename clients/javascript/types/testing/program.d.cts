@@ -1,6 +1,6 @@
 export { HOW_TO_INSTALL };
 export { findProgram };
-declare const HOW_TO_INSTALL = "Get the program in one of these ways (see docs/install.md in raftmap's repository):\n- Install the server's packages from their files: npm install --save-dev ./raftmap-server-*.tgz\n- Build it in a clone of the repository: cargo install --locked --path crates/cli\n- Set RAFTMAP_BIN to the path of a program that you have.";
+declare const HOW_TO_INSTALL = "Get the program in one of these ways (see docs/install.md in raftmap's repository):\n- On Linux, with the release files in your project's folder: npm install --save-dev ./raftmap-server-*.tgz\n- In a clone of the repository: cargo install --locked --path crates/cli\n- Set RAFTMAP_BIN to the path of a program that you have.";
 export type Program = {
     path: string;
     origin: string;
