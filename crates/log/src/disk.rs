@@ -6,7 +6,6 @@
 
 pub mod aligned;
 pub mod locked;
-mod quota;
 pub mod read_only;
 pub mod real;
 

@@ -1,6 +1,5 @@
 //! Measures how long a change takes to reach watchers, and how much watchers slow down puts.
 
-use std::fs;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -183,11 +182,9 @@ async fn wait_for_all(
 fn memory_kib(cluster: &mut LocalCluster) -> Result<u64, Failure> {
     let mut sum = 0;
     for id in cluster.ids() {
-        let path = format!("/proc/{}/status", cluster.pid(id)?);
-        let status =
-            fs::read_to_string(&path).map_err(|error| Failure::Failed(format!("{path}: {error}")))?;
-        let line = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
-        sum += line.and_then(|text| text.trim().strip_suffix(" kB")?.parse::<u64>().ok()).unwrap_or(0);
+        let usage = raftmap_os::memory::usage(cluster.pid(id)?);
+        let usage = usage.ok_or_else(|| Failure::Failed(format!("the memory of server {id} is unknown")))?;
+        sum += usage.anonymous_bytes >> 10;
     }
     Ok(sum)
 }

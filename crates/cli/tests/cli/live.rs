@@ -81,12 +81,16 @@ fn a_live_demo_loses_nothing_under_any_fault() {
     // A leader that cannot write is not shown as leader, and the others acknowledge writes.
     demo.wait("there are two followers again", |text| text.matches("○ follower").count() == 2);
     demo.press("Ld");
-    demo.wait_for("is stalled (disk)");
-    demo.wait("another leader is elected, and writes continue", |text| {
-        let stalled = text.rfind("is stalled (disk)");
-        text.rfind("with the votes of") > stalled
-            && text.rfind("longest gap between acknowledged writes") > stalled
-    });
+    if cfg!(all(target_os = "linux", not(feature = "portable"))) {
+        demo.wait_for("is stalled (disk)");
+        demo.wait("another leader is elected, and writes continue", |text| {
+            let stalled = text.rfind("is stalled (disk)");
+            text.rfind("with the votes of") > stalled
+                && text.rfind("longest gap between acknowledged writes") > stalled
+        });
+    } else {
+        demo.wait_for("only Linux can");
+    }
     demo.press("r");
     demo.press("a");
     demo.wait("a fourth server votes", |text| {

@@ -3,7 +3,7 @@
 use std::fs::{self, File};
 
 use futures::future::join_all;
-use rustix::fs::{Advice, fadvise};
+use raftmap_os::files::drop_cache;
 
 use crate::redis::ARGUMENTS;
 use crate::redis_databases::{ask, connect};
@@ -20,7 +20,7 @@ fn value(number: usize) -> String {
 fn evict(world: &World) {
     for id in world.ids() {
         for file in fs::read_dir(world.data_dir(id).join("state-0/map-values")).unwrap() {
-            fadvise(File::open(file.unwrap().path()).unwrap(), 0, None, Advice::DontNeed).unwrap();
+            drop_cache(&File::open(file.unwrap().path()).unwrap()).unwrap();
         }
     }
 }

@@ -6,6 +6,7 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
 
 use raftmap::front::{Entrance, Listener, Security};
+use raftmap_os::host;
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 
 use super::given::Given;
@@ -74,10 +75,10 @@ pub(super) fn are_the_same(one: &[Url], other: &[Url]) -> bool {
 
 /// What to advertise if only the URLs to listen at are set. The machine's name stands for all its addresses.
 pub(super) fn reachable(urls: &[Url]) -> Vec<Url> {
-    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let host = host::name();
     let named = |url: &Url| {
         let is_unspecified = !url.is_unix && ip(url).is_ok_and(|ip| ip.is_unspecified());
-        let text = url.to_string().replace(&url.address, &format!("{}:{}", host.trim(), url.port()));
+        let text = url.to_string().replace(&url.address, &format!("{host}:{}", url.port()));
         text.parse().ok().filter(|_| is_unspecified).unwrap_or_else(|| url.clone())
     };
     urls.iter().map(named).collect()
@@ -94,10 +95,8 @@ fn ip(url: &Url) -> Result<IpAddr, String> {
 
 /// As in Go, either unspecified address means all addresses of both families.
 pub(super) fn socket_address(url: &Url) -> Result<SocketAddr, String> {
-    let has_dual_sockets =
-        || fs::read_to_string("/proc/sys/net/ipv6/bindv6only").is_ok_and(|only| only.trim() == "0");
     let ip = match ip(url)? {
-        ip if ip.is_unspecified() && has_dual_sockets() => Ipv6Addr::UNSPECIFIED.into(),
+        ip if ip.is_unspecified() && host::has_dual_sockets() => Ipv6Addr::UNSPECIFIED.into(),
         ip => ip,
     };
     Ok(SocketAddr::new(ip, url.port()))

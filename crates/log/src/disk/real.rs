@@ -8,11 +8,11 @@ use std::io;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
-use rustix::fs::{Mode, OFlags};
+use raftmap_os::files::{open_uncached, quota_free_bytes};
 use rustix::io::Errno;
 
 use super::locked::LockedFile;
-use super::{Disk, DiskFile, Space, quota};
+use super::{Disk, DiskFile, Space};
 
 /// The local file system. Writes and syncs go through libc, so that tests can inject failures into a running process.
 #[derive(Clone, Copy, Debug, Default)]
@@ -64,13 +64,7 @@ impl Disk for RealDisk {
     }
 
     fn open_uncached(&self, path: &Path) -> io::Result<Option<RealFile>> {
-        let flags = OFlags::RDONLY | OFlags::DIRECT | OFlags::CLOEXEC;
-        match rustix::fs::open(path, flags, Mode::empty()) {
-            Ok(fd) => Ok(Some(RealFile(File::from(fd)))),
-            // tmpfs and some network file systems return these errors for O_DIRECT.
-            Err(Errno::INVAL | Errno::OPNOTSUPP) => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+        Ok(open_uncached(path)?.map(RealFile))
     }
 
     fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
@@ -90,7 +84,7 @@ impl Disk for RealDisk {
     }
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
-        Ok(rustix::fs::fsync(File::open(dir)?)?)
+        File::open(dir)?.sync_all()
     }
 
     fn lock(&self, path: &Path) -> io::Result<LockedFile> {
@@ -102,7 +96,7 @@ impl Disk for RealDisk {
         let stat = rustix::fs::statvfs(path)?;
         let free_bytes = stat.f_bavail.saturating_mul(stat.f_frsize);
         Ok(Space {
-            free_bytes: free_bytes.min(quota::free_bytes(path).unwrap_or(u64::MAX)),
+            free_bytes: free_bytes.min(quota_free_bytes(path).unwrap_or(u64::MAX)),
             total_bytes: stat.f_blocks.saturating_mul(stat.f_frsize),
         })
     }
@@ -137,6 +131,6 @@ impl DiskFile for RealFile {
     }
 
     fn sync_data(&self) -> io::Result<()> {
-        Ok(rustix::fs::fdatasync(&self.0)?)
+        self.0.sync_data()
     }
 }

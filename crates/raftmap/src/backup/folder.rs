@@ -16,7 +16,7 @@ use bytes::Bytes;
 use raftmap_log::Identity;
 use raftmap_raft::LogIndex;
 use raftmap_state::Discarded;
-use rustix::fs::{Advice, fadvise, statvfs};
+use rustix::fs::statvfs;
 use time::OffsetDateTime;
 
 use super::header::{BackupHeader, FIXED_BYTES};
@@ -176,7 +176,7 @@ fn header_of(path: &Path) -> Option<BackupHeader> {
 /// Reads a synced file from the disk, rather than from the system's cache.
 fn verify(path: &Path) -> io::Result<BackupSummary> {
     let file = File::open(path)?;
-    let _unsupported = fadvise(&file, 0, None, Advice::DontNeed);
+    let _unsupported = raftmap_os::files::drop_cache(&file);
     let read = read_from(&file, Discarded, |_| {});
     read.map(|(summary, _)| summary)
         .map_err(|error| io::Error::other(format!("after it was written, {error}")))

@@ -35,7 +35,6 @@ mod plan;
 mod ports;
 mod process;
 mod sizes;
-mod stall;
 
 use std::ffi::{OsStr, OsString};
 use std::fs;

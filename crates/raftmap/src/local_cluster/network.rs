@@ -1,19 +1,19 @@
 //! Simulates network faults with TCP proxies between servers, and between clients and servers. It needs no privileges.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
-use std::net::{SocketAddr, SocketAddrV4};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use raftmap_os::{processes, sockets};
 use raftmap_raft::NodeId;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
-use tokio::task::AbortHandle;
+use tokio::task::{AbortHandle, spawn_blocking};
 
 use super::{LocalMember, LocalPlan};
 
@@ -188,8 +188,9 @@ impl Network {
     /// runtime.
     ///
     /// # Errors
-    /// Fails if there is no free port.
+    /// Fails if there is no free port, or if the system does not tell which process has a connection.
     pub fn between(plan: &mut LocalPlan) -> io::Result<Self> {
+        sockets::check_owners_are_known()?;
         let mut network = Self { folder: plan.folder.clone(), links: Arc::default(), tasks: BTreeMap::new() };
         plan.members.iter_mut().try_for_each(|member| network.add(member))?;
         Ok(network)
@@ -275,7 +276,8 @@ impl Drop for Network {
 async fn accept(links: &Links, listener: &TcpListener, (id, target): (NodeId, SocketAddr), folder: &Path) {
     while let Ok((socket, from)) = listener.accept().await {
         // The dialing side may have disconnected already.
-        let dialer = socket.local_addr().ok().and_then(|own| socket_owner(from, own, folder));
+        let (Ok(own), folder) = (socket.local_addr(), folder.to_owned()) else { continue };
+        let dialer = spawn_blocking(move || socket_owner(from, own, &folder)).await.ok().flatten();
         let link = dialer.and_then(|dialer| locked(links).get(&(dialer, id)).cloned());
         if let Some(link) = link {
             tokio::spawn(link.relay(socket, target));
@@ -286,36 +288,16 @@ async fn accept(links: &Links, listener: &TcpListener, (id, target): (NodeId, So
 /// Determines which server of the cluster in `folder` has the socket that is bound to `local` and connected to
 /// `remote`. All servers dial from the same address, so only the kernel knows.
 fn socket_owner(local: SocketAddr, remote: SocketAddr, folder: &Path) -> Option<NodeId> {
-    let table = fs::read_to_string("/proc/net/tcp").ok()?;
-    let (local, remote) = (in_hex(local)?, in_hex(remote)?);
-    let inode = table.lines().skip(1).find_map(|line| {
-        let fields: Vec<&str> = line.split_whitespace().collect();
-        (fields[1] == local && fields[2] == remote).then(|| fields[9].to_owned())
-    })?;
-    let socket = format!("socket:[{inode}]");
-    let has_socket = |process: &Path| {
-        let Ok(descriptors) = fs::read_dir(process.join("fd")) else { return false };
-        let mut targets = descriptors.flatten().filter_map(|entry| fs::read_link(entry.path()).ok());
-        targets.any(|target| target.to_string_lossy() == socket)
-    };
-    let processes = fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path());
-    processes
-        .filter_map(|process| Some((server_of(&process, folder)?, process)))
-        .find_map(|(id, process)| has_socket(&process).then_some(id))
+    let (SocketAddr::V4(local), SocketAddr::V4(remote)) = (local, remote) else { return None };
+    let all = processes::command_lines().into_iter();
+    let servers: Vec<_> =
+        all.filter_map(|(pid, command)| Some((pid, server_of(&command, folder)?))).collect();
+    let owner = sockets::owner(local, remote, &servers.iter().map(|(pid, _)| *pid).collect::<Vec<_>>())?;
+    servers.into_iter().find_map(|(pid, id)| (pid == owner).then_some(id))
 }
 
-/// Formats an IPv4 address as in the kernel's table: the bytes of the address as a native-endian number, then the port.
-fn in_hex(address: SocketAddr) -> Option<String> {
-    let SocketAddr::V4(address) = address else { return None };
-    #[expect(clippy::host_endian_bytes, reason = "the kernel prints addresses in the order of the host")]
-    let number = |address: SocketAddrV4| u32::from_ne_bytes(address.ip().octets());
-    Some(format!("{:08X}:{:04X}", number(address), address.port()))
-}
-
-/// Determines which server of the cluster in `folder` a process is, by its command line.
-fn server_of(process: &Path, folder: &Path) -> Option<NodeId> {
-    let command = fs::read(process.join("cmdline")).ok()?;
-    let command = String::from_utf8_lossy(&command).into_owned();
+/// Determines which server of the cluster in `folder` has this command line.
+fn server_of(command: &str, folder: &Path) -> Option<NodeId> {
     let (_, rest) = command.split_once(&format!("{}/server-", folder.display()))?;
     let (id, _) = rest.split_once('/')?;
     id.parse().ok().map(NodeId)

@@ -5,7 +5,8 @@ use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{LazyLock, Mutex, PoisonError};
 
-use socket2::{Domain, Socket, Type};
+use raftmap_os::sockets::reserve;
+use socket2::Socket;
 
 /// These ports are below those for outgoing connections (RFC 6335, section 6, and Linux, from 32768), so that a stopped
 /// server finds its port free when it restarts. The tests in other languages, which reserve no ports, use those above.
@@ -53,16 +54,6 @@ pub fn free_loopback_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
     }
     let message = format!("fewer than {count} free ports from {} to {}", PORTS.start, PORTS.end);
     Err(io::Error::new(io::ErrorKind::AddrNotAvailable, message))
-}
-
-/// Reserves an unused address. Servers can still listen on it, but no other process can reserve it.
-fn reserve(address: SocketAddr) -> io::Result<Socket> {
-    let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-    socket.bind(&address.into())?;
-    // Allows servers, which set this option too, to use the address. If it was set before `bind`, other reservations
-    // would not be noticed.
-    socket.set_reuse_address(true)?;
-    Ok(socket)
 }
 
 #[cfg(test)]

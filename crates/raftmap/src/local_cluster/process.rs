@@ -8,14 +8,17 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use raftmap_os::threads::Stall;
 use raftmap_raft::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
 
 use super::error::{EVENT_TIMEOUT, LocalClusterError};
-use super::stall::Stall;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// The thread of [`crate::runtime`] that writes the log.
+const LOG_THREAD: &str = "raftmap-log";
 
 /// Number of log lines that an error quotes.
 const QUOTED_LINES: usize = 5;
@@ -96,7 +99,8 @@ impl ServerProcess {
     /// Stalls its disk, until [`Self::resume_disk`].
     pub(super) fn stall_disk(&mut self) -> Result<(), LocalClusterError> {
         if self.stall.is_none() {
-            self.stall = Some(Stall::begin(self.pid()).map_err(self.failed("hold the log thread of"))?);
+            self.stall =
+                Some(Stall::begin(self.pid(), LOG_THREAD).map_err(self.failed("hold the log thread of"))?);
         }
         Ok(())
     }

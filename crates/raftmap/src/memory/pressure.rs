@@ -3,7 +3,6 @@
 //! Each pool fits the limit, but all pools together do not, and a follower must apply a large write whatever its own
 //! clients hold. So the pools yield to the measured size of the process.
 
-use std::fs::read_to_string;
 use std::time::Duration;
 
 /// With this much free memory, even the largest server is not short of it.
@@ -30,9 +29,8 @@ pub(crate) struct Usage {
 impl Usage {
     /// Counts the pages that the kernel cannot take back. `None` if the system does not tell.
     pub(crate) fn measure(limit_bytes: usize) -> Option<Self> {
-        let status = read_to_string("/proc/self/status").ok()?;
-        let kib: usize = status.split_once("RssAnon:")?.1.split_whitespace().next()?.parse().ok()?;
-        Some(Self { bytes: kib << 10, limit_bytes })
+        let bytes = raftmap_os::memory::own_usage()?.anonymous_bytes.try_into().ok()?;
+        Some(Self { bytes, limit_bytes })
     }
 
     pub(crate) fn pressure(self) -> Pressure {

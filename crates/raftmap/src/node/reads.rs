@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use nix::sys::resource::{UsageWho, getrusage};
+use raftmap_os::threads::blocks_read;
 use tokio::runtime::Handle;
 
 /// A read that takes less than this did not wait for a disk.
@@ -61,18 +61,13 @@ impl Drop for QueuedRead<'_> {
 
 thread_local! {
     /// The last result of [`blocks_read`], for [`has_read_from_disk`].
-    static BLOCKS_READ: Cell<i64> = Cell::new(blocks_read());
+    static BLOCKS_READ: Cell<Option<i64>> = Cell::new(blocks_read());
 }
 
-/// The number of blocks that this thread has read from disks so far.
-fn blocks_read() -> i64 {
-    getrusage(UsageWho::RUSAGE_THREAD).map_or(0, |usage| usage.block_reads())
-}
-
-/// Whether this thread has read from a disk since the last call.
+/// Whether this thread has read from a disk since the last call, or the system does not tell.
 fn has_read_from_disk() -> bool {
     let now = blocks_read();
-    BLOCKS_READ.replace(now) < now
+    now.is_none() || BLOCKS_READ.replace(now) < now
 }
 
 impl Reads {

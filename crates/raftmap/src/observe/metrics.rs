@@ -240,9 +240,7 @@ pub fn builder() -> Result<PrometheusBuilder, BuildError> {
 
 /// Resident memory of this process.
 pub fn memory_bytes() -> Option<u64> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB"))?;
-    kib.trim().parse::<u64>().ok().map(|kib| kib << 10)
+    raftmap_os::memory::own_usage().map(|usage| usage.resident_bytes)
 }
 
 /// The last step of [`init`].

@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
 
+use raftmap_os::files::DESCRIPTORS;
 use rustix::fs::FileType;
 
 /// The resolved target.
@@ -28,7 +29,7 @@ impl Target {
             let Some(name) = path.file_name() else { break };
             let folder = folder_of(&path).canonicalize()?;
             let at = folder.join(name);
-            if folder.starts_with("/proc") && folder.ends_with("fd") {
+            if folder == Path::new(DESCRIPTORS) || folder.starts_with("/proc") && folder.ends_with("fd") {
                 return open_again(&at).map(Self::Open);
             }
             match fs::read_link(&at) {
@@ -58,7 +59,7 @@ impl Target {
 /// Duplicates an open file, such as `/dev/stdout` or `/dev/fd/3`. Other processes may write to the same file, so it is
 /// never truncated.
 fn open_again(path: &Path) -> io::Result<File> {
-    let own = fs::canonicalize("/proc/self/fd")?;
+    let own = fs::canonicalize(DESCRIPTORS)?;
     let standard = match path.strip_prefix(own).ok().and_then(Path::to_str) {
         Some("1") => Some(rustix::stdio::stdout()),
         Some("2") => Some(rustix::stdio::stderr()),

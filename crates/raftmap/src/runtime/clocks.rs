@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
+use raftmap_os::since_boot;
 use raftmap_replica::Now;
-use rustix::time::{ClockId, clock_gettime};
 
 /// Clocks that count from the start of a replica.
 #[derive(Clone, Copy, Debug)]
@@ -81,11 +81,6 @@ impl ClusterClock {
 
 fn wall_ms() -> u64 {
     millis(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
-}
-
-/// Unlike [`Instant`], this includes the time while the machine was suspended, in which keys expire too.
-fn since_boot() -> Duration {
-    clock_gettime(ClockId::Boottime).try_into().unwrap_or_default()
 }
 
 fn millis(duration: Duration) -> u64 {

@@ -1,10 +1,10 @@
 //! Derives the address to listen on from the one that others connect to.
 
-use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 use raftmap_client::look_up_within;
+use raftmap_os::sockets::has_ipv6;
 
 use super::OpenFailure;
 
@@ -26,8 +26,7 @@ pub fn listen_address<'a>(
     })?;
     // The name may not resolve yet, for example that of a new pod. The server starts anyway.
     let resolved = resolve(advertised);
-    let local_hostname = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let mut ip = address_for_name(host, &resolved, local_hostname.trim(), has_ipv6());
+    let mut ip = address_for_name(host, &resolved, &raftmap_os::host::name(), has_ipv6());
     // A hosts file may map only the machine's own name to loopback. If other members have other addresses, they must be
     // able to connect.
     if ip.is_loopback() && !all.all(|address| is_loopback(&resolve(address))) {
@@ -91,11 +90,6 @@ fn without_missing_ipv6(address: SocketAddr, has_ipv6: bool) -> SocketAddr {
         IpAddr::V6(ip) if ip.is_unspecified() && !has_ipv6 => (Ipv4Addr::UNSPECIFIED, address.port()).into(),
         _ => address,
     }
-}
-
-/// Returns whether this machine has an IPv6 address.
-fn has_ipv6() -> bool {
-    fs::read_to_string("/proc/self/net/if_inet6").is_ok_and(|addresses| !addresses.is_empty())
 }
 
 #[cfg(test)]

@@ -11,7 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftmap::front::Io;
-use socket2::{SockRef, TcpKeepalive};
+use raftmap_os::sockets::limit_unacknowledged_time;
+use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::io::Interest;
 use tokio::time::{Instant, sleep};
 
@@ -65,7 +66,8 @@ pub(super) struct Deliveries {
     /// The term of the last reply with a receipt.
     term: u64,
     probes_often: bool,
-    has_timeout: bool,
+    /// Whether a reply that does not arrive breaks the connection. Otherwise, silence proves nothing.
+    breaks_in_time: bool,
 }
 
 fn socket(io: &Io) -> SockRef<'_> {
@@ -73,6 +75,12 @@ fn socket(io: &Io) -> SockRef<'_> {
         Io::Left(socket) => socket.into(),
         Io::Right(tls) => tls.get_ref().0.into(),
     }
+}
+
+/// On this machine, a reply arrives or the connection is reset at once.
+fn is_local(socket: &Socket) -> bool {
+    let peer = socket.peer_addr().ok().and_then(|address| address.as_socket());
+    peer.is_some_and(|address| address.ip().to_canonical().is_loopback())
 }
 
 /// Waits until the client has closed its connection, without reading from it.
@@ -107,9 +115,10 @@ impl Deliveries {
 
     /// Call this before the reply is added to the output.
     pub(super) fn add(&mut self, database: usize, undo: Option<Undo>, popped_by: Popper, io: &Io) {
-        #[cfg(target_os = "linux")]
-        if matches!(undo, Some(Undo::Receipt(_))) && !self.has_timeout {
-            self.has_timeout = socket(io).set_tcp_user_timeout(Some(ACKNOWLEDGE_TIMEOUT)).is_ok();
+        if matches!(undo, Some(Undo::Receipt(_))) && !self.breaks_in_time {
+            let socket = socket(io);
+            self.breaks_in_time =
+                limit_unacknowledged_time(&socket, ACKNOWLEDGE_TIMEOUT) || is_local(&socket);
         }
         self.unsent.extend(undo.map(|undo| (database, undo, popped_by)));
     }
@@ -141,7 +150,7 @@ impl Deliveries {
 
     /// Waits until a written reply must have arrived. Then call [`Self::settle_due`].
     pub(super) fn acknowledged(&self) -> impl Future<Output = ()> + use<> {
-        sleep_until(self.sent.front().map(|sent| sent.due))
+        sleep_until(self.sent.front().filter(|_| self.breaks_in_time).map(|sent| sent.due))
     }
 
     pub(super) fn settle_due(&mut self, shared: &Shared) {

@@ -162,17 +162,12 @@ fn keyspace_line(of: &DatabaseKeys) -> String {
     format!("db{}:keys={},expires={},avg_ttl=0", of.database, of.keys, of.expiring)
 }
 
-/// The CPU time of this process, from its `stat` file (proc(5)), in clock ticks of 10 ms.
 fn cpu_lines() -> Vec<String> {
-    let Ok(stat) = std::fs::read_to_string("/proc/self/stat") else { return Vec::new() };
-    // The name of the program may contain spaces. It ends with the last parenthesis.
-    let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let ticks = |index: usize| fields.get(index).and_then(|ticks| ticks.parse::<u64>().ok());
-    let line = |(name, index)| {
-        let ticks = ticks(index)?;
-        Some(format!("{name}:{}.{:02}0000", ticks / 100, ticks % 100))
-    };
-    [("used_cpu_sys", 12), ("used_cpu_user", 11)].into_iter().filter_map(line).collect()
+    let Some([user, system]) = raftmap_os::host::own_cpu_time() else { return Vec::new() };
+    vec![
+        format!("used_cpu_sys:{:.6}", system.as_secs_f64()),
+        format!("used_cpu_user:{:.6}", user.as_secs_f64()),
+    ]
 }
 
 /// A size in the format of Redis: 1.50M.

@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::vec::IntoIter;
 
-use rustix::fs::{Advice, fadvise};
+use raftmap_os::files::drop_cache;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::cleaner::{StoredView, references};
@@ -155,8 +155,7 @@ impl Reading {
     fn begin(written: WrittenFile) -> Result<Self, EngineError> {
         let open = || {
             let file = File::open(&written.path)?;
-            // Cached pages would hide corruption on the disk.
-            fadvise(&file, 0, None, Advice::DontNeed)?;
+            drop_cache(&file)?;
             Ok(file)
         };
         match open() {

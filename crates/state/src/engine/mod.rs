@@ -13,7 +13,7 @@
 //! | `values`, `cleaner` | store large values in files, and free their space |
 //! | `flush` | writes rows to tables and value files in a safe order |
 //! | `files`, `repair`, `maps` | find damage, repair it, and tell which map a row belongs to |
-//! | `options`, `priority`, `space` | settings, the priority of threads, and when a disk is nearly full |
+//! | `options`, `space` | settings, and when a disk is nearly full |
 
 mod cleaner;
 mod disk;
@@ -25,7 +25,6 @@ pub(crate) mod maps;
 mod memory;
 mod merge;
 mod options;
-mod priority;
 mod repair;
 pub(crate) mod space;
 mod values;

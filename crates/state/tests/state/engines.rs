@@ -220,6 +220,7 @@ fn removed_rows_free_disk_space_even_if_a_full_merge_does_not_fit() {
 }
 
 #[test]
+#[cfg_attr(not(target_os = "linux"), ignore = "reads /proc")]
 fn a_get_reads_a_few_blocks_even_if_the_index_of_a_new_table_exceeds_the_cache() {
     let read_bytes = || -> u64 {
         let io = fs::read_to_string("/proc/thread-self/io").unwrap();

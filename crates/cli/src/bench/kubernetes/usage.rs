@@ -1,18 +1,16 @@
 //! The CPU time and the memory that the servers and this process use during a measurement.
 
 use std::cell::Cell;
-use std::fs;
 use std::rc::Rc;
 use std::time::Duration;
 
+use raftmap_os::{memory, processes};
 use serde_json::json;
 use tokio::task::{JoinHandle, spawn_local};
 
 use super::report::Report;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
-/// The unit of times in `/proc`.
-const TICK_US: u64 = 10_000;
 
 /// A running measurement.
 pub(super) struct Usage {
@@ -61,25 +59,11 @@ impl Usage {
 
 /// The CPU time of all these processes.
 fn cpu_us(pids: &[u32]) -> u64 {
-    let ticks = |pid: &u32| -> Option<u64> {
-        let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
-        // User and system time are the 12th and 13th field after the name, which may contain spaces.
-        stat.rsplit_once(')')?
-            .1
-            .split_whitespace()
-            .skip(11)
-            .take(2)
-            .map(|field| field.parse::<u64>().ok())
-            .sum()
-    };
-    pids.iter().filter_map(ticks).sum::<u64>() * TICK_US
+    let time: Duration = pids.iter().copied().filter_map(processes::cpu_time).sum();
+    u64::try_from(time.as_micros()).unwrap_or(u64::MAX)
 }
 
 /// The memory of the largest process, without mapped files.
 fn memory_mib(pids: &[u32]) -> u64 {
-    let kib = |pid: &u32| -> Option<u64> {
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
-        status.split_once("RssAnon:")?.1.split_whitespace().next()?.parse().ok()
-    };
-    pids.iter().filter_map(kib).max().unwrap_or(0) / 1024
+    pids.iter().copied().filter_map(memory::usage).map(|usage| usage.anonymous_bytes >> 20).max().unwrap_or(0)
 }

@@ -38,7 +38,7 @@ pub(super) struct Guard {
 
 impl Guard {
     pub(super) fn start() -> io::Result<Self> {
-        let mut guard = Command::new("/proc/self/exe");
+        let mut guard = Command::new(raftmap_os::processes::own_program()?);
         guard.arg0(NAME).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
         // In its own process group, the guard does not receive the terminal's signals to the foreground job.
         let mut process = guard.process_group(0).spawn()?;

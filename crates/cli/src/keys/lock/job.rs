@@ -9,7 +9,7 @@ use std::{env, io};
 use nix::spawn::{PosixSpawnAttr, PosixSpawnFileActions, PosixSpawnFlags, posix_spawnp};
 use nix::sys::signal::{SIGCHLD, SIGPIPE, SigSet};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, set_child_subreaper, wait};
+use rustix::process::{Pid, Signal, WaitOptions, kill_process, wait};
 use tokio::signal::unix::{self, SignalKind};
 
 use super::processes::Processes;
@@ -26,6 +26,8 @@ pub(super) struct Job {
     processes: Processes,
     /// The children that this process had before the command, such as the guard.
     others: Processes,
+    /// What the processes of the command have in their environment.
+    variable: String,
     /// Whether all processes of the command must exit before the lock is released.
     must_exit: bool,
 }
@@ -37,8 +39,9 @@ impl Job {
         let child_signals = unix::signal(SignalKind::child())?;
         SigSet::from(SIGCHLD).thread_unblock()?;
         // A script can die before its children are known. If a sandbox forbids this, only the known ones are awaited.
-        let _is_refused = set_child_subreaper(Some(getpid()));
-        let others = Processes::own_children();
+        raftmap_os::processes::adopt_orphans();
+        let variable = format!("{TOKEN_VARIABLE}={token}");
+        let others = Processes::own_children(&variable);
         let pid = spawn(command, token, mask)?;
         Ok(Self {
             pid,
@@ -46,6 +49,7 @@ impl Job {
             status: None,
             processes: Processes::new(pid),
             others,
+            variable,
             must_exit: false,
         })
     }
@@ -95,7 +99,7 @@ impl Job {
     /// See [`Processes::signal`].
     pub(super) fn signal_all(&mut self, signal: Signal) -> Option<(Pid, Errno)> {
         self.must_exit = true;
-        self.processes.adopt(&self.others);
+        self.processes.adopt(&self.others, &self.variable);
         self.processes.signal(signal)
     }
 }

@@ -282,7 +282,7 @@ fn failed_to_start(error: io::Error) -> Failure {
 
 /// Identifies this process to programs that wait for the lock.
 fn default_lock_value() -> String {
-    let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let host = if host.trim().is_empty() { "a host without a name" } else { host.trim() };
+    let host = raftmap_os::host::name();
+    let host = if host.is_empty() { "a host without a name" } else { &host };
     format!("{host}, PID {}", std::process::id())
 }

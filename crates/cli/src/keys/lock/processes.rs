@@ -4,12 +4,12 @@
 //! pidfd, this works on old kernels and in sandboxes, and takes no open file for each process.
 
 use std::collections::HashMap;
-use std::fs;
 use std::time::Duration;
 
 use nix::unistd::getsid;
+use raftmap_os::{ProcessState, processes};
 use rustix::io::Errno;
-use rustix::process::{Pid, Signal, getpid, kill_process, test_kill_process};
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 /// How often to check whether the processes have exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -26,20 +26,23 @@ struct Process {
 
 impl Processes {
     pub(crate) fn new(pid: Pid) -> Self {
-        Self(vec![Process { pid, started: Stat::of(pid).map(|stat| stat.started) }])
+        Self(vec![Process { pid, started: processes::state(pid).map(|state| state.started) }])
     }
 
-    /// The children of this process, except daemons: those have a session of their own.
-    pub(crate) fn own_children() -> Self {
-        let mut own = children().remove(&getpid()).unwrap_or_default();
+    /// The children of this process, and the orphans of its command, which have `variable`. Daemons are left out: those
+    /// have a session of their own.
+    pub(crate) fn own_children(variable: &str) -> Self {
+        let found = processes::children_and_orphans(variable).into_iter();
+        let mut own: Vec<_> =
+            found.map(|(pid, state)| Process { pid, started: Some(state.started) }).collect();
         let session = |pid: Pid| getsid(Some(nix::unistd::Pid::from_raw(pid.as_raw_pid())));
         own.retain(|child| session(child.pid) == getsid(None));
         Self(own)
     }
 
-    /// Adds the orphans that this process has got as a subreaper: its children but the `earlier` ones.
-    pub(crate) fn adopt(&mut self, earlier: &Self) {
-        let mut found = Self::own_children().0;
+    /// Adds the orphans of the command: the [`Self::own_children`] but the `earlier` ones.
+    pub(crate) fn adopt(&mut self, earlier: &Self, variable: &str) {
+        let mut found = Self::own_children(variable).0;
         found.retain(|child| !earlier.0.contains(child) && !self.0.contains(child));
         self.0.append(&mut found);
     }
@@ -81,63 +84,30 @@ impl Processes {
 impl Process {
     /// In doubt, it still runs.
     fn has_exited(&self) -> bool {
-        let is_over = |stat: Stat| stat.is_zombie || self.started.is_some_and(|time| time != stat.started);
-        test_kill_process(self.pid) == Err(Errno::SRCH) || Stat::of(self.pid).is_some_and(is_over)
+        let is_over =
+            |state: ProcessState| state.is_zombie || self.started.is_some_and(|time| time != state.started);
+        test_kill_process(self.pid) == Err(Errno::SRCH) || processes::state(self.pid).is_some_and(is_over)
     }
 }
 
 /// All processes of this machine, by parent.
 fn children() -> HashMap<Pid, Vec<Process>> {
     let mut children: HashMap<Pid, Vec<Process>> = HashMap::new();
-    let names = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.file_name());
-    for pid in names.filter_map(|name| Pid::from_raw(name.to_str()?.parse().ok()?)) {
-        if let Some(Stat { parent: Some(parent), started, .. }) = Stat::of(pid) {
+    for (pid, ProcessState { parent, started, .. }) in processes::all() {
+        if let Some(parent) = parent {
             children.entry(parent).or_default().push(Process { pid, started: Some(started) });
         }
     }
     children
 }
 
-/// From `/proc/PID/stat`.
-#[derive(Debug, PartialEq)]
-struct Stat {
-    parent: Option<Pid>,
-    started: u64,
-    /// Whether only its exit status is left.
-    is_zombie: bool,
-}
-
-impl Stat {
-    fn of(pid: Pid) -> Option<Self> {
-        Self::parse(&String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/stat")).ok()?))
-    }
-
-    fn parse(text: &str) -> Option<Self> {
-        // The name may contain any characters. The numbers of the fields are those of proc(5).
-        let field = |number: usize| text.rsplit_once(") ")?.1.split(' ').nth(number - 3);
-        Some(Self {
-            parent: Pid::from_raw(field(4)?.parse().ok()?),
-            started: field(22)?.parse().ok()?,
-            // The state is that of the first thread, which others can outlive.
-            is_zombie: field(3)? == "Z" && field(20)?.parse::<u32>().ok()? <= 1,
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::process::{Command, Stdio};
 
-    use super::*;
+    use rustix::process::getpid;
 
-    #[test]
-    fn a_process_is_parsed_whatever_its_name_and_lives_as_long_as_any_thread() {
-        for (state, threads, is_zombie) in [("S", 1, false), ("Z", 1, true), ("Z", 2, false)] {
-            let text = format!("42 (a) S 9 (b)) {state} 7 {}{threads} 0 555 0", "0 ".repeat(15));
-            assert_eq!(Stat::parse(&text), Some(Stat { parent: Pid::from_raw(7), started: 555, is_zombie }));
-        }
-        assert_eq!(Stat::parse("nothing"), None);
-    }
+    use super::*;
 
     #[test]
     fn a_process_has_exited_if_another_has_its_pid() {

@@ -1,13 +1,11 @@
-//! The signals that `raftmap lock` receives. They are blocked and read from a signalfd, which unlike a handler shows
-//! whether a terminal sent them. In that case, the command has already received them, too.
+//! The signals that `raftmap lock` receives. Those from a terminal have already reached the command, too.
 
 use std::io;
 use std::thread;
 
-use nix::libc::SI_KERNEL;
 use nix::sys::signal::{SigSet, SigmaskHow, Signal, raise};
-use nix::sys::signalfd::{SfdFlags, SignalFd};
 use nix::unistd::{getpid, getsid};
+use raftmap_os::signals::Receiver;
 use tokio::sync::mpsc;
 
 /// Signals that concern this process alone: they report its own faults and children, or stop it.
@@ -86,14 +84,12 @@ pub(super) struct Signals {
 
 impl Signals {
     pub(super) fn new(blocked: Blocked) -> io::Result<Self> {
-        let signals = SignalFd::with_flags(&blocked.forwarded, SfdFlags::SFD_CLOEXEC)?;
+        let signals = Receiver::new(blocked.forwarded)?;
         let (sender, received) = mpsc::unbounded_channel();
         // The thread is never joined, and runs until the process exits.
         thread::Builder::new().name("raftmap-signals".to_owned()).spawn(move || {
-            while let Ok(Some(read)) = signals.read_signal() {
-                let number = i32::try_from(read.ssi_signo).unwrap_or_default();
-                let Ok(signal) = Signal::try_from(number) else { continue };
-                let is_from_terminal = read.ssi_code == SI_KERNEL && is_for_whole_job(signal);
+            while let Ok((signal, may_be_from_terminal)) = signals.wait() {
+                let is_from_terminal = may_be_from_terminal && is_for_whole_job(signal);
                 if sender.send(Received { signal, is_from_terminal }).is_err() {
                     return;
                 }

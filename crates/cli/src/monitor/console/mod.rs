@@ -3,7 +3,6 @@
 mod guard;
 mod proxy;
 
-use std::ffi::OsStr;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
@@ -70,15 +69,10 @@ impl Console {
 /// The browser opens a temporary file that redirects to the address. Passing the address itself would expose the token,
 /// because all users can read the arguments of a process. The file must exist until the browser has read it.
 pub(crate) fn open_browser(url: &str) -> Option<NamedTempFile> {
-    let has_display = ["DISPLAY", "WAYLAND_DISPLAY"]
-        .iter()
-        .any(|name| std::env::var_os(name).is_some_and(|value| value != OsStr::new("")));
-    if !has_display {
-        return None;
-    }
+    let opener = raftmap_os::host::opener()?;
     let mut page = tempfile::Builder::new().prefix("raftmap-console-").suffix(".html").tempfile().ok()?;
     write!(page, "<!doctype html><meta http-equiv=\"refresh\" content=\"0; url={url}\">").ok()?;
-    let mut command = Command::new("xdg-open");
+    let mut command = Command::new(opener);
     let quiet = command.arg(page.path()).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
     quiet.spawn().ok().map(|_| page)
 }

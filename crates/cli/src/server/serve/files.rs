@@ -9,6 +9,9 @@ use super::limits::default_connections;
 /// the state machine, the log, the connections to other servers, and the listening ports.
 const RESERVED_FILES: u64 = 1280;
 
+/// macOS states no hard limit, but can refuse more than this.
+const MACOS_OPEN_MAX: u64 = 10_240;
+
 /// The maximum number of client connections for each of `ports` ports. This is the requested number, unless the limit
 /// of open files is too low; below `expected`, that is logged. Raises the soft limit as far as necessary and possible. A
 /// server without free file descriptors could not write its state, and would exit.
@@ -18,8 +21,10 @@ pub(super) fn connections_max((requested, expected): (usize, usize), ports: usiz
     let needed = RESERVED_FILES.saturating_add(total as u64);
     let mut open_files = limit.current.unwrap_or(u64::MAX);
     if let Some(raised) = raised(limit, needed) {
-        match setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum: limit.maximum }) {
-            Ok(()) => open_files = raised,
+        let set =
+            |files| setrlimit(Resource::Nofile, Rlimit { current: Some(files), ..limit }).map(|()| files);
+        match set(raised).or_else(|_| set(raised.min(MACOS_OPEN_MAX).max(open_files))) {
+            Ok(files) => open_files = files,
             Err(error) => tracing::warn!(%error, open_files, "cannot raise the limit of open files"),
         }
     }

@@ -40,6 +40,7 @@ macro_rules! on_every_disk {
             $($(#[$doc])* #[test] fn $name() { super::$name(&super::memory(false)); })*
         }
         mod on_a_file_system { $($(#[$doc])* #[test] fn $name() { super::$name(&super::real(None)); })* }
+        #[cfg(target_os = "linux")]
         mod on_tmpfs {
             $($(#[$doc])* #[test] fn $name() { super::$name(&super::real(Some("/dev/shm".as_ref()))); })*
         }

@@ -6,11 +6,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use raftmap_os::threads::give_way;
 use rustix::time::{ClockId, clock_gettime};
 
 use super::schedule::{Effort, LastPass, Schedule, Signs};
 use super::{Cleanable, Pass, Swept, Usage};
-use crate::engine::priority::give_way;
 use crate::error::EngineError;
 
 /// How often the thread looks for work.

@@ -9,8 +9,9 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use raftmap_os::threads::give_way;
+
 use super::recent::{Layer, Recent};
-use crate::engine::priority::give_way;
 use crate::error::EngineError;
 
 /// The maximum number of sealed layers that wait for the disk. Beyond it, commits wait.

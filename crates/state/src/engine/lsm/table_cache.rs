@@ -15,9 +15,9 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::thread::{self, JoinHandle};
 
 use lsm_tree::Table;
+use raftmap_os::threads::give_way;
 
 use super::loaded_table::{Builder, LoadedTable};
-use crate::engine::priority::give_way;
 use crate::error::EngineError;
 
 /// Loading so many bytes takes as long as loading a row.

@@ -6,7 +6,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 
 use bytes::Buf;
-use rustix::fs::{Advice, fadvise};
+use raftmap_os::files::drop_cache;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::error::engine::{Cause, EngineError, FileError};
@@ -18,7 +18,7 @@ pub(super) const CURRENT: &str = "current";
 /// descriptor.
 pub(super) fn probe(tree: &Path) {
     let _timed = File::open(tree.join(CURRENT)).and_then(|file| {
-        fadvise(&file, 0, None, Advice::DontNeed)?;
+        drop_cache(&file)?;
         file.read_at(&mut [0], 0)
     });
 }

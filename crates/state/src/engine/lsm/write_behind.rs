@@ -6,14 +6,13 @@
 
 use std::collections::VecDeque;
 use std::fs::File;
-use std::num::NonZeroU64;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use lsm_tree::compaction::filter::Context;
 use lsm_tree::compaction::{CompactionFilter, Factory, ItemAccessor, Verdict};
-use rustix::fs::{Advice, fadvise};
+use raftmap_os::files::start_writing;
 
 /// The subdirectory of a tree that has its tables. They are named by ascending numbers.
 const TABLES: &str = "tables";
@@ -57,9 +56,7 @@ impl WriteBehind {
         if self.added >= PIECE_BYTES {
             self.added = 0;
             for (file, piece) in self.pieces() {
-                // On Linux, this starts writing without waiting for it. Data that is not written yet stays in memory.
-                let length = NonZeroU64::new(piece.end - piece.start);
-                let _begun = fadvise(&file, piece.start, length, Advice::DontNeed);
+                start_writing(&file, piece);
             }
         }
     }

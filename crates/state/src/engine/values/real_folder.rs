@@ -2,16 +2,14 @@
 
 use std::collections::HashMap;
 use std::fs::{self, File};
-use std::io::{self, IoSliceMut, Read as _};
-use std::num::NonZeroU64;
+use std::io::{self, Read as _};
 use std::ops::RangeInclusive;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use foldhash::fast::RandomState;
-use rustix::fs::{Advice, fadvise};
-use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use raftmap_os::files;
 use rustix::process::{Resource, getrlimit};
 
 use super::folder::Folder;
@@ -98,12 +96,9 @@ impl Folder for RealFolder {
         let (file, before) = self.growing(name)?;
         file.write_all_at(bytes, before)?;
         let after = before + bytes.len() as u64;
-        // Starts writing without waiting for it, for the reason that `WriteBehind` gives. The data stays in memory.
-        // Errors occur again at the sync.
+        // For the reason that `WriteBehind` gives.
         let [from, to] = [before, after].map(|offset| offset - offset % WRITE_BEHIND_BYTES);
-        if from < to {
-            let _begun = fadvise(&file, from, NonZeroU64::new(to - from), Advice::DontNeed);
-        }
+        files::start_writing(&file, from..to);
         self.open_files().growing.insert(name, (file, after));
         Ok(())
     }
@@ -125,22 +120,11 @@ impl Folder for RealFolder {
     }
 
     fn read_cached(&self, name: Name, offset: u64, buffer: &mut [u8]) -> io::Result<bool> {
-        let file = self.readable(name)?;
-        match preadv2(&file, &mut [IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT) {
-            Ok(bytes) if bytes == buffer.len() => Ok(true),
-            Ok(_) | Err(Errno::AGAIN) => {
-                let _begun = fadvise(&file, offset, NonZeroU64::new(buffer.len() as u64), Advice::WillNeed);
-                Ok(false)
-            }
-            // Some file systems do not support the flag.
-            Err(Errno::OPNOTSUPP) => file.read_exact_at(buffer, offset).map(|()| true),
-            // The read that follows reports it.
-            Err(_) => Ok(false),
-        }
+        files::read_cached(&*self.readable(name)?, offset, buffer)
     }
 
     fn drop_cache(&self, name: Name) -> io::Result<()> {
-        Ok(fadvise(&self.readable(name)?, 0, None, Advice::DontNeed)?)
+        files::drop_cache(&*self.readable(name)?)
     }
 
     fn overwrite(&self, name: Name, offset: u64, bytes: &[u8]) -> io::Result<()> {

@@ -180,12 +180,5 @@ fn notify_systemd() -> io::Result<()> {
     let Ok(socket) = env::var("NOTIFY_SOCKET") else { return Ok(()) };
     let sender = UnixDatagram::unbound()?;
     sender.set_nonblocking(true)?;
-    #[cfg(target_os = "linux")]
-    if let Some(name) = socket.strip_prefix('@') {
-        use std::os::linux::net::SocketAddrExt;
-        return sender
-            .send_to_addr(READY, &std::os::unix::net::SocketAddr::from_abstract_name(name)?)
-            .map(drop);
-    }
-    sender.send_to(READY, socket).map(drop)
+    sender.send_to_addr(READY, &raftmap_os::sockets::unix_address(&socket)?).map(drop)
 }

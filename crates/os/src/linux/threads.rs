@@ -1,14 +1,23 @@
-//! The priority of threads that tidy up. It is low, so that requests go first.
+//! What Linux can do for a single thread.
+
+use nix::sys::resource::{UsageWho, getrusage};
+
+pub use super::stall::Stall;
 
 /// Such a thread gets a third of the time of another one that competes with it. With less, other programs on the
 /// machine could keep it from freeing space.
 const NICENESS: i32 = 5;
 
-/// Lets the threads that serve requests go before this one. Otherwise a merge takes a whole core from a busy server,
-/// and requests queue up for as long as it runs.
-pub(super) fn give_way() {
-    // On Linux, this changes only the calling thread. If it is forbidden, the thread works all the same.
+/// Lowers the priority of a thread that tidies up. Otherwise a merge takes a whole core from a busy server, and requests
+/// queue up for as long as it runs.
+pub fn give_way() {
+    // If it is forbidden, the thread works all the same.
     let _lowered = rustix::process::nice(NICENESS);
+}
+
+/// The number of blocks that this thread has read from disks so far.
+pub fn blocks_read() -> Option<i64> {
+    Some(getrusage(UsageWho::RUSAGE_THREAD).map_or(0, |usage| usage.block_reads()))
 }
 
 #[cfg(test)]

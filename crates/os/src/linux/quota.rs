@@ -13,7 +13,7 @@ const UNIT_BYTES: u64 = 1024;
 
 /// How much this process can still write at `path`, according to the quotas of its user and group, in bytes. `None`:
 /// there is no quota, or the system does not report it, as in some containers.
-pub(super) fn free_bytes(path: &Path) -> Option<u64> {
+pub fn quota_free_bytes(path: &Path) -> Option<u64> {
     let user = geteuid();
     // Quotas do not apply to root.
     if user.is_root() {

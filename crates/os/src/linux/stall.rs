@@ -1,4 +1,4 @@
-//! Simulates an unresponsive disk by stopping the thread that writes a server's log.
+//! Stops one thread of a child process.
 
 use std::convert::Infallible;
 use std::fs;
@@ -11,33 +11,33 @@ use nix::sys::ptrace::{self, Options};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
 
-/// The name of that thread in [`crate::runtime`].
-const LOG_THREAD: &str = "raftmap-log";
-
-/// A log thread that is stopped by `ptrace`, which needs no privileges for a child process. It continues on drop.
+/// A thread that is stopped by `ptrace`, which needs no privileges for a child process. It continues on drop.
 #[derive(Debug)]
-pub(super) struct Stall {
+pub struct Stall {
     /// Dropped to resume the thread.
     hold: Option<Sender<Infallible>>,
     holder: Option<JoinHandle<()>>,
 }
 
 impl Stall {
-    /// Stops the log thread of a server, and returns once it has stopped.
-    pub(super) fn begin(server: u32) -> io::Result<Self> {
-        let log_thread = thread_of(server, LOG_THREAD)?;
+    /// Stops the thread with this name, and returns once it has stopped.
+    ///
+    /// # Errors
+    /// Fails if there is no such thread, or if the system forbids it.
+    pub fn begin(child: u32, thread: &str) -> io::Result<Self> {
+        let thread = thread_of(child, thread)?;
         let (report, is_held) = mpsc::channel();
         let (hold, held) = mpsc::channel::<Infallible>();
         // Only the thread that attached to another one can detach from it.
         let holder = Builder::new().name("stall".to_owned()).spawn(move || {
-            let stopped = stop(log_thread);
+            let stopped = stop(thread);
             let is_held = stopped.is_ok();
             if report.send(stopped).is_ok() && is_held {
                 // Returns when the sender is dropped. Nothing is ever sent.
                 let _dropped = held.recv();
             }
             // Fails if the process was killed meanwhile.
-            let _gone = ptrace::detach(log_thread, None);
+            let _gone = ptrace::detach(thread, None);
         })?;
         let stall = Self { hold: Some(hold), holder: Some(holder) };
         is_held.recv().map_err(io::Error::other)??;
