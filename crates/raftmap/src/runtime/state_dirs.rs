@@ -1,9 +1,9 @@
 //! The directories of state machines in a data directory: the current one, which the log refers to, and snapshots that
 //! are not installed yet.
 
-use std::fs::{self, File};
+use std::fs::{self, DirBuilder, File};
 use std::io;
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use raftmap_raft::StateId;
@@ -94,7 +94,7 @@ impl StateDirs {
     pub(crate) fn empty(&self, state: StateId) -> io::Result<()> {
         self.suspect()?;
         self.set_aside(state)?;
-        fs::create_dir(self.path(state))?;
+        DirBuilder::new().mode(0o700).create(self.path(state))?;
         self.sync()?;
         self.clear()?;
         self.lost()?.into_iter().try_for_each(fs::remove_dir_all)

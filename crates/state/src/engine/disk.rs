@@ -11,8 +11,9 @@
 //! Large values are in [files of their own](super::values), and history is in [its own tree](super::lsm::history_tables).
 //! A [flush](super::flush) keeps the three consistent.
 
-use std::fs;
+use std::fs::DirBuilder;
 use std::ops::RangeInclusive;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -100,7 +101,10 @@ impl DiskEngine {
     /// # Errors
     /// If the disk fails or the directory exists.
     pub fn fresh(directory: &Path, options: DiskOptions) -> Result<FreshDiskEngine, EngineError> {
-        fs::create_dir(directory).map_err(|error| EngineError::new("create its directory", error))?;
+        DirBuilder::new()
+            .mode(0o700)
+            .create(directory)
+            .map_err(|error| EngineError::new("create its directory", error))?;
         Ok(FreshDiskEngine { engine: Self::open(directory, options)? })
     }
 

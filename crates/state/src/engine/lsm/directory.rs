@@ -1,7 +1,8 @@
 //! The engine's directory: locks it, and opens, creates, converts or copies the trees in it.
 
-use std::fs::{self, File, TryLockError};
+use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -55,7 +56,12 @@ impl Drop for DirectoryLock {
 /// Locks `directory`, and opens or creates what is in it.
 pub(super) fn open(directory: &Path, cache_bytes: u64) -> Result<Opened, EngineError> {
     let failed = |doing| move |error: io::Error| EngineError::new(doing, error);
-    fs::create_dir_all(directory).map_err(failed("create its directory"))?;
+    // Only the server's user may read the data.
+    DirBuilder::new()
+        .recursive(true)
+        .mode(0o700)
+        .create(directory)
+        .map_err(failed("create its directory"))?;
     let lock = File::create(directory.join(LOCK)).map_err(failed("lock its directory"))?;
     lock.try_lock().map_err(|error| match error {
         TryLockError::WouldBlock => EngineError::new("lock its directory", "it is already open"),
