@@ -221,6 +221,37 @@ fn metrics_and_health_are_served_at_the_monitoring_port() {
     wait_until("the leader is ready", || get("/readyz").starts_with("HTTP/1.1 200"));
 }
 
+/// A proxy stands for the name of a pod, which leads to the new process only after a while.
+#[test]
+fn a_server_has_rejoined_once_its_address_has_led_to_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let [named, peers, clients, metrics] = free_loopback_addresses(4).unwrap().try_into().unwrap();
+    let line = format!(
+        "serve --insecure --cluster toy --data data --id 1 --member 1={named},{clients} --peer-listen {peers} \
+         --metrics-listen {metrics}"
+    );
+    let _serving = serve(raftmap().args(line.split(' ')).current_dir(&folder), &folder.path().join("ready"));
+    let passes = |path| get(metrics, path).starts_with("HTTP/1.1 200");
+    wait_until("the server is ready", || passes("/readyz"));
+    let waiting = get(metrics, "/readyz?rejoined=true");
+    assert!(
+        waiting.starts_with("HTTP/1.1 503") && waiting.contains(&format!("{named} does not lead")),
+        "{waiting}"
+    );
+
+    let runtime = tokio::runtime::Runtime::new().unwrap();
+    runtime.spawn(async move {
+        let listener = tokio::net::TcpListener::bind(named).await.unwrap();
+        while let Ok((mut near, _)) = listener.accept().await {
+            let mut far = tokio::net::TcpStream::connect(peers).await.unwrap();
+            tokio::spawn(async move { tokio::io::copy_bidirectional(&mut near, &mut far).await });
+        }
+    });
+    wait_until("the server has rejoined", || passes("/readyz?rejoined=true"));
+    drop(runtime);
+    assert!(passes("/readyz?rejoined=true"));
+}
+
 #[test]
 fn sighup_reloads_files_and_closes_no_connection() {
     let mut one = OneServer::start();

@@ -25,6 +25,7 @@ mod read_rows;
 mod reads;
 mod records;
 mod redis_servers;
+mod rejoining;
 mod repairs;
 mod requests;
 mod start;
@@ -158,6 +159,7 @@ struct Shared {
     last_at_start: LogIndex,
     /// How far the data reached at that time, if the directory was a copy.
     as_copy: Option<raftmap_replica::copies::Standing>,
+    rejoining: rejoining::Rejoining,
     stall: watch::Sender<Option<raftmap_replica::Stall>>,
     meters: Arc<Meters>,
     cluster_clock: ClusterClock,

@@ -158,6 +158,7 @@ fn connect(
         started_at: Instant::now(),
         last_at_start: replica.status().raft.last.index,
         as_copy: opened.as_copy,
+        rejoining: super::rejoining::Rejoining::default(),
         stall: watch::Sender::new(None),
         meters,
         cluster_clock: ClusterClock::new(),

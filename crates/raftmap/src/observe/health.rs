@@ -19,18 +19,29 @@ pub enum Probe {
     Ready,
     /// It is ready, and lacks no disk space.
     Healthy,
+    /// It is ready, and since its start, it has been found at its address and has caught up. etcd has no such check.
+    Rejoined,
 }
 
 impl Probe {
+    /// The check that a request for `/readyz` asks for.
+    pub(super) fn of_readyz(uri: &Uri) -> Self {
+        if has_parameter(uri, "rejoined=true") { Self::Rejoined } else { Self::Ready }
+    }
+
     /// The check that a request for `/health` asks for.
     pub fn of_health(uri: &Uri) -> Self {
-        let has = |wanted| uri.query().unwrap_or_default().split('&').any(|part| part == wanted);
+        let has = |wanted| has_parameter(uri, wanted);
         match (has("serializable=true"), has("exclude=NOSPACE")) {
             (true, _) => Self::Live,
             (false, true) => Self::Ready,
             (false, false) => Self::Healthy,
         }
     }
+}
+
+fn has_parameter(uri: &Uri, wanted: &str) -> bool {
+    uri.query().unwrap_or_default().split('&').any(|part| part == wanted)
 }
 
 /// The status and JSON of `/health`, as etcd has it.

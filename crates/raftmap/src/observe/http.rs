@@ -68,7 +68,7 @@ impl Observation {
     pub fn open(listener: TcpListener, metrics: PrometheusHandle, readiness: Readiness) -> io::Result<Self> {
         let probes: Probes = Arc::new(move |probe| match probe {
             Probe::Live => Box::pin(async { Ok(()) }),
-            Probe::Ready | Probe::Healthy => readiness(),
+            Probe::Ready | Probe::Healthy | Probe::Rejoined => readiness(),
         });
         Self::open_with(listener, metrics, probes)
     }
@@ -158,7 +158,7 @@ impl Served {
                 Ok(()) => text(StatusCode::OK, "ok\n".to_owned()),
                 Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("not live: {reason}\n")),
             },
-            "/readyz" => match (self.probes)(Probe::Ready).await {
+            "/readyz" => match (self.probes)(Probe::of_readyz(request.uri())).await {
                 Ok(()) => text(StatusCode::OK, "ready\n".to_owned()),
                 Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
             },

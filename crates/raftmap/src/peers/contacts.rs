@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use raftmap_raft::NodeId;
+use raftmap_replica::copies::AtAddress;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
@@ -47,6 +48,14 @@ impl Contacts {
         let rival = twins::check_own(&self.0).await.err()?;
         self.0.presence.refused(&rival);
         Some(rival.reason)
+    }
+
+    /// Checks that this server's own address leads to this process. After a restart, a name can still lead elsewhere.
+    pub(crate) async fn find_self(&self) -> Result<(), String> {
+        match twins::at_own_address(&self.0).await {
+            AtAddress::Running(process) if process == self.0.presence.process => Ok(()),
+            _ => Err(format!("its address {} does not lead to it yet", self.0.own_address())),
+        }
     }
 
     /// Asks the server at `address` to describe its cluster.

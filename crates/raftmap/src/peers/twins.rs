@@ -41,12 +41,15 @@ pub(super) async fn check(net: &Net, hello: &Hello) -> Result<(), Rival> {
 /// Looks for the original of this process, if no other server can. Only a proof counts: the address may lead through a
 /// proxy that is not ready.
 pub(super) async fn check_own(net: &Net) -> Result<(), Rival> {
-    let (id, address) = (net.member.node_id, net.own_address());
-    let found = identify(net, &address, &net.hello(id), false).await;
-    match admit(net.presence.process, None, found) {
-        Admission::Twin => explain(Admission::Twin, id, Some(address)),
+    match admit(net.presence.process, None, at_own_address(net).await) {
+        Admission::Twin => explain(Admission::Twin, net.member.node_id, Some(net.own_address())),
         Admission::Admit | Admission::Wait => Ok(()),
     }
+}
+
+/// Asks who runs at the address of this server.
+pub(super) async fn at_own_address(net: &Net) -> AtAddress {
+    identify(net, &net.own_address(), &net.hello(net.member.node_id), false).await
 }
 
 fn explain(admission: Admission, id: NodeId, address: Option<String>) -> Result<(), Rival> {

@@ -7,6 +7,7 @@ use raftmap::api::{
     Call, Code, Failure, FailureOutcome, GetValueInput, ProposeValueInput, ReadOptions, WriteInput,
 };
 use raftmap::local_cluster::{LocalCluster, LocalPlan};
+use raftmap::observe::health::Probe;
 use raftmap::tls::config::TlsFiles;
 use raftmap::{Node, NodeConfig, ReadAndWrite};
 use raftmap_raft::NodeId;
@@ -36,6 +37,39 @@ async fn three_nodes_can_run_in_one_program() {
     let again = Node::start(config(cluster.ids()[0])).await.unwrap();
     assert_eq!(get(&again, "k").await.as_deref(), Some("without the first"));
     nodes.push(again);
+    for node in nodes {
+        node.shut_down(TEST_TIMEOUT).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_has_rejoined_once_it_has_caught_up() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
+    let cluster = LocalPlan::new("none", folder.path(), 3).unwrap().create().unwrap();
+    let mut nodes = Vec::new();
+    for id in cluster.ids() {
+        nodes.push(Node::start(config(&cluster, id)).await.unwrap());
+    }
+    propose(&nodes[0], "k", "old").await;
+    let leader = until("a leader", async || *nodes[0].leader().borrow()).await;
+    let (leading, others): (Vec<_>, Vec<_>) = nodes.iter().partition(|node| node.identity().node() == leader);
+    let passes = async |probe| others[0].probe(probe).await.ok();
+    until("a ready follower", async || passes(Probe::Ready).await).await;
+
+    let hold = others[0].hold_applying();
+    propose(leading[0], "k", "new").await;
+    until("the lag is the reason", async || {
+        others[0].probe(Probe::Rejoined).await.unwrap_err().contains("not caught up").then_some(())
+    })
+    .await;
+    drop(hold);
+    until("it has rejoined", async || passes(Probe::Rejoined).await).await;
+
+    // A server that lags later stays in service.
+    let hold = others[0].hold_applying();
+    propose(leading[0], "k", "newer").await;
+    until("it is still ready", async || passes(Probe::Rejoined).await).await;
+    drop(hold);
     for node in nodes {
         node.shut_down(TEST_TIMEOUT).await;
     }

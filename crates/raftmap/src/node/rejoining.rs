@@ -1,0 +1,35 @@
+//! Whether a restarted server is back in its cluster, so that a rollout may stop the next one.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use super::Node;
+use crate::api::{Call, ReadAndWrite};
+
+/// A server has caught up if it applies within this time all that the cluster has committed.
+const LAG_MAX: Duration = Duration::from_secs(1);
+
+/// Each stays true, so that a busy moment or a failed name server does not take all servers out of service.
+#[derive(Default)]
+pub(super) struct Rejoining {
+    is_found: AtomicBool,
+    has_caught_up: AtomicBool,
+}
+
+impl Node {
+    /// Succeeds if, since its start, this server has reached itself at its peer address, and has caught up.
+    pub(super) async fn check_rejoined(&self) -> Result<(), String> {
+        let Rejoining { is_found, has_caught_up } = &self.shared.rejoining;
+        if !is_found.load(Ordering::Relaxed) {
+            self.shared.peers.contacts().find_self().await?;
+            is_found.store(true, Ordering::Relaxed);
+        }
+        if !has_caught_up.load(Ordering::Relaxed) {
+            let call = Call { request_id: String::new(), deadline: Instant::now() + LAG_MAX, trace: None };
+            let read = self.confirm_read(call).await;
+            read.map_err(|failure| format!("it has not caught up with the leader yet: {}", failure.reason))?;
+            has_caught_up.store(true, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+}
