@@ -204,6 +204,42 @@ fn a_development_server_serves_redis_clients_of_other_hosts_only_with_a_password
     dev.interrupt();
 }
 
+/// As in a container: clients know the server by another name and port than its own.
+#[test]
+fn insecure_listen_opens_all_ports_and_names_no_address_to_clients() {
+    let folder = tempfile::tempdir().unwrap();
+    let start = |more: &[&str]| {
+        let mut command = raftmap();
+        command
+            .args(["dev", "--redis-port", "0", "--etcd-port", "0", "--data"])
+            .arg(folder.path())
+            .args(more);
+        Running::start(command)
+    };
+    let port = raftmap::local_cluster::free_loopback_addresses(1).unwrap()[0].port().to_string();
+    let mut dev = start(&["--port", &port, "--insecure-listen", "0.0.0.0"]);
+    dev.wait_for("anyone who can connect");
+    assert_eq!(dev.wait_for("Console: "), format!("http://127.0.0.1:{port}/console/"));
+    // A port on 127.0.0.1 does not have this address.
+    let mut outside = |start| format!("127.0.0.2:{}", dev.wait_for(start).split(' ').next().unwrap());
+    redis_set(&format!("redis://{}", outside("redis-cli -p "))).unwrap();
+    EtcdClient::connect(&outside("etcdctl --endpoints 127.0.0.1:")).put("color", "blue", 0);
+    let own = format!("127.0.0.2:{port}");
+    let get =
+        |at: &str| run(raftmap().args(["get", "--map", "etcd", "color", "--insecure", "--endpoints", at]));
+    assert_eq!(get(&own).text(), "blue");
+    let (status, members) = call(&own, "Cluster/Members", &[("host", "raftmap:17000")]);
+    let member = &serde_json::from_str::<serde_json::Value>(&members).unwrap()["members"][0];
+    assert!(status == 200 && member["leader"] == true && member["clientAddress"].is_null(), "{members}");
+    dev.interrupt();
+
+    let mut dev = start(&[]);
+    dev.wait_for("A server is ready");
+    assert!(TcpStream::connect(&own).is_err());
+    assert_eq!(get(&format!("127.0.0.1:{port}")).text(), "blue");
+    dev.interrupt();
+}
+
 #[test]
 fn a_stopped_development_server_leaves_nothing_behind() {
     let folder = tempfile::tempdir().unwrap();

@@ -144,6 +144,9 @@ pub struct NodeOptions {
     /// Required for a data directory with etcd's kind of trust, and refused for any other.
     #[doc(hidden)]
     pub etcd_trust: Option<EtcdTrust>,
+    /// For a single server that does not know how its clients reach it, as in a container.
+    #[doc(hidden)]
+    pub hides_client_address: bool,
 }
 
 /// What a server of a cluster with etcd's kind of trust needs besides its [`NodeConfig`].

@@ -74,7 +74,7 @@ impl Node {
     pub(super) fn client_address(&self, id: NodeId) -> Option<String> {
         let known =
             self.addresses_of(id).filter(|_| self.shared.addresses.presence().obstacle().is_none())?;
-        Some(known.client_address).filter(|address| !address.is_empty())
+        Some(known.client_address).filter(|address| !address.is_empty() && !self.shared.hides_client_address)
     }
 
     /// The status, for a response with client addresses. An ordinary start does not withhold them.

@@ -134,6 +134,7 @@ struct Shared {
     addresses: Arc<AddressBook>,
     /// This server's peer address, if its operator has given it.
     given_peer_address: Option<String>,
+    hides_client_address: bool,
     limits: RequestLimits,
     /// Larger writes are staged.
     entry_bytes_max: usize,

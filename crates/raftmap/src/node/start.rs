@@ -140,6 +140,7 @@ fn connect(
         backups: watch::Sender::default(),
         addresses,
         given_peer_address,
+        hides_client_address: options.hides_client_address,
         limits: config.limits,
         entry_bytes_max: config.log.entry_bytes_max.saturating_sub(COMMAND_HEAD_BYTES),
         part_permits: Semaphore::new(PARTS_IN_FLIGHT_MAX),

@@ -31,6 +31,7 @@ pub(crate) use self::redis_access::RedisAccessArgs;
 pub(crate) use self::redis_limits::RedisLimitArgs;
 use self::security::SecurityArgs;
 use self::settings::ServerSettings;
+pub(crate) use self::stop::watch_stdin;
 use crate::exit::{self, Failure};
 
 const EXAMPLES: &str = "\

@@ -15,6 +15,20 @@ use crate::exit::Failure;
 /// How long closing threads and connections may take after the requests have completed or timed out.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
+/// Returns what is notified when standard input is closed.
+pub(crate) fn watch_stdin() -> Result<Arc<Notify>, Failure> {
+    let ended = Arc::new(Notify::new());
+    let closed = Arc::clone(&ended);
+    let wait = move || {
+        // The content is ignored, and an error counts as the end.
+        let _end = io::copy(&mut io::stdin().lock(), &mut io::sink());
+        closed.notify_one();
+    };
+    // A thread that is never joined, because a blocking read of standard input cannot be cancelled.
+    let started = thread::Builder::new().name("raftmap-stdin".to_owned()).spawn(wait);
+    started.map(|_| ended).map_err(|error| Failure::Failed(format!("cannot start a thread: {error}")))
+}
+
 /// The events that shut a server down gracefully.
 pub(super) struct Stop {
     terminate: Signal,
@@ -30,20 +44,7 @@ impl Stop {
     pub(super) fn listen(with_stdin: bool) -> Result<Self, Failure> {
         let listen =
             |kind| signal(kind).map_err(|error| Failure::Failed(format!("cannot handle signals: {error}")));
-        let stdin_ended = Arc::new(Notify::new());
-        if with_stdin {
-            let closed = Arc::clone(&stdin_ended);
-            let wait = move || {
-                // The content is ignored, and an error counts as the end.
-                let _end = io::copy(&mut io::stdin().lock(), &mut io::sink());
-                closed.notify_one();
-            };
-            // A thread that is never joined, because a blocking read of standard input cannot be cancelled.
-            thread::Builder::new()
-                .name("raftmap-stdin".to_owned())
-                .spawn(wait)
-                .map_err(|error| Failure::Failed(format!("cannot start a thread: {error}")))?;
-        }
+        let stdin_ended = if with_stdin { watch_stdin()? } else { Arc::default() };
         Ok(Self {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,

@@ -1,24 +1,28 @@
 //! `raftmap dev`.
 
+mod folder;
+
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
 use raftmap::ReadAndWrite;
 use raftmap::front::{Admission, ClientPort, ClientPortConfig, ConnectionAcceptor, Security};
 use raftmap::local_cluster::free_loopback_addresses;
-use raftmap::node::{self, EtcdListen, Node, NodeConfig, NodeId, ServerAddresses};
+use raftmap::node::{self, EtcdListen, Node, NodeConfig, NodeId, NodeOptions, ServerAddresses};
 use raftmap::observe::logs::{self, LogFormat};
 use raftmap::startup::{own_entry, read_identity};
 use raftmap_etcd::EtcdPort;
 use raftmap_redis::RedisPort;
-use tempfile::TempDir;
+use serde_json::json;
 use tokio::net::TcpListener;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::serve::{RedisAccessArgs, RedisLimitArgs, default_connections_max};
+use self::folder::TemporaryFolder;
+use super::serve::{RedisAccessArgs, RedisLimitArgs, default_connections_max, watch_stdin};
 use crate::client::connect::block_on_all_cores;
 use crate::exit::{self, Failure};
 use crate::io::output;
@@ -29,21 +33,23 @@ Examples:
     raftmap dev
   Keep the data, and continue with it next time:
     raftmap dev --data dev-data
-  For Redis clients in other containers, at redis://:secret@HOST:
+  In a container, for all clients that can reach it:
+    raftmap dev --insecure-listen 0.0.0.0
+  Only for Redis clients in other containers, at redis://:secret@HOST:
     RAFTMAP_REDIS_PASSWORD=secret raftmap dev --redis-listen 0.0.0.0:6379";
 
 /// Run one server on this machine, for development
 ///
-/// The server listens on the loopback interface, without TLS. Every program on this machine can use it. Only the Redis port can
-/// listen elsewhere. Browsers can only use the printed address of the console, which contains a random token.
+/// The server listens on the loopback interface, without TLS. Every program on this machine can use it. Browsers can only use the
+/// printed address of the console, which contains a random token.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Dev {
-    /// Port for clients on 127.0.0.1 [default: 7000, or a free one if that is taken]
+    /// Port for clients [default: 7000, or a free one if that is taken]
     #[arg(long, value_name = "PORT")]
     port: Option<u16>,
 
-    /// Port for Redis clients on 127.0.0.1 [default: 6379, or a free one if that is taken]
+    /// Port for Redis clients [default: 6379, or a free one if that is taken]
     #[arg(long, value_name = "PORT")]
     redis_port: Option<u16>,
 
@@ -54,9 +60,17 @@ pub(crate) struct Dev {
     #[command(flatten)]
     redis_access: RedisAccessArgs,
 
-    /// Port for etcd clients on 127.0.0.1 [default: 2379, or a free one if that is taken]
+    /// Port for etcd clients [default: 2379, or a free one if that is taken]
     #[arg(long, value_name = "PORT")]
     etcd_port: Option<u16>,
+
+    /// Listen at this address instead of 127.0.0.1, as in a container. Any program or browser that can connect can read and change all data
+    #[arg(long, value_name = "IP", conflicts_with = "redis_listen")]
+    insecure_listen: Option<IpAddr>,
+
+    /// Serve one test: use free ports, print their addresses as a line of JSON, and stop when standard input is closed
+    #[arg(long, conflicts_with_all = ["insecure_listen", "redis_listen", "open"])]
+    for_test: bool,
 
     /// Folder to keep the data in [default: a temporary one, which is deleted at the end]
     #[arg(long, value_name = "DIR")]
@@ -87,6 +101,10 @@ impl Dev {
     pub(crate) fn run(self) -> Result<(), Failure> {
         self.redis_limits.check(true)?;
         logs::init(LogFormat::Text, "warn").map_err(|error| Failure::Usage(error.to_string()))?;
+        if self.for_test {
+            // A test runner may kill its whole process group. This fails only if the server has a group of its own.
+            let _has_own_group = rustix::process::setsid();
+        }
         std::panic::set_hook(Box::new(exit::exit_on_panic));
         block_on_all_cores(self.serve())
     }
@@ -96,8 +114,10 @@ impl Dev {
         let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
         let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
         let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
+        let stdin_ended = if self.for_test { watch_stdin()? } else { Arc::default() };
         let interrupted = async {
             tokio::select! {
+                () = stdin_ended.notified() => {}
                 _ = terminate.recv() => {}
                 _ = interrupt.recv() => {}
                 _ = hangup.recv() => {}
@@ -107,25 +127,33 @@ impl Dev {
         let mut redis_options = self.redis_limits.options();
         redis_options.password = self.redis_access.password()?;
         // Deleted when this function returns.
-        let temporary = if self.data.is_none() { Some(TempDir::new().map_err(failed)?) } else { None };
-        let data = self.data.as_deref().or(temporary.as_ref().map(TempDir::path)).unwrap_or(Path::new("."));
-        let (listener, peer_listen) = self.prepare(data).await?;
+        let mut temporary = None;
+        let data = match self.data.clone() {
+            Some(data) => data,
+            None => {
+                temporary.insert(TemporaryFolder::create().map_err(no_temporary_folder)?).data_directory()
+            }
+        };
+        let (listener, peer_listen) = self.prepare(&data).await?;
         let redis_listener = match self.redis_listen {
             Some(address) => bind(address, ", or set another --redis-listen").await?,
-            None => bind_or_default(self.redis_port, REDIS_PORT, REDIS_PORT_HINT).await?,
+            None => self.bind_or_default(self.redis_port, REDIS_PORT, REDIS_PORT_HINT).await?,
         };
-        let etcd_listener = bind_or_default(self.etcd_port, ETCD_PORT, ETCD_PORT_HINT).await?;
+        let etcd_listener = self.bind_or_default(self.etcd_port, ETCD_PORT, ETCD_PORT_HINT).await?;
         let mut config = NodeConfig::new(data, peer_listen, None);
         config.etcd_listen =
             Some(EtcdListen { address: etcd_listener.local_addr().map_err(failed)?, has_tls: false });
         // The engine adapts to the limit of open files, so raise that first.
         let connections_max = default_connections_max(PORTS);
         raftmap::front::guard_memory().map_err(failed)?;
-        let node = Node::start(config).await?;
+        let is_open = self.insecure_listen.is_some();
+        let mut options = NodeOptions::default();
+        options.hides_client_address = is_open;
+        let node = Node::start_with(config, options).await?;
         let config = ClientPortConfig {
-            serves_browsers: false,
+            serves_browsers: is_open,
             connections_max,
-            // All clients are on this machine, so one address may use all connections.
+            // All clients are on this machine, or behind its container engine. So one address may use all connections.
             connections_per_address_max: connections_max,
             ..ClientPortConfig::default()
         };
@@ -138,24 +166,54 @@ impl Dev {
         let client_port =
             ClientPort::open_api(listener, Security::Plaintext, Admission::Everyone, config, node.own_api());
         let client_port = client_port.map_err(failed)?;
-        let endpoints = vec![client_port.address().to_string()];
-        let console = ConsoleProxy::open(0, endpoints, raftmap_client::Security::Insecure).await?;
+        let address = local(client_port.address());
+        let console = match is_open || self.for_test {
+            true => None,
+            false => Some(
+                ConsoleProxy::open(0, vec![address.to_string()], raftmap_client::Security::Insecure).await?,
+            ),
+        };
+        let console_url =
+            console.as_ref().map_or_else(|| format!("http://{address}/console/"), ConsoleProxy::url);
         let mut readiness = node.readiness();
         let serving = async {
             // Fails only if the node has stopped, which is handled below.
             let _ended = readiness.wait_for(|ready| *ready).await.is_err();
-            self.announce(client_port.address(), redis.address(), etcd.address(), &console.url())?;
-            let _page = if self.open { open_browser(&console.url()) } else { None };
+            self.announce(address, local(redis.address()), local(etcd.address()), &console_url)?;
+            let _page = if self.open { open_browser(&console_url) } else { None };
             std::future::pending::<Result<(), Failure>>().await
         };
-        tokio::select! {
+        let served = tokio::select! {
             reason = node.failed() => return Err(Failure::ServerStopped { id: ID.0, reason }),
-            served = serving => served?,
-            () = interrupted => {}
-        }
+            served = serving => served,
+            () = interrupted => Ok(()),
+        };
         drop(console);
-        tokio::join!(client_port.close(), redis.close(), etcd.close(), node.shut_down(SHUTDOWN_TIMEOUT));
-        Ok(())
+        // A running node could write into its folder while that is deleted.
+        let timeout = if self.for_test { Duration::ZERO } else { SHUTDOWN_TIMEOUT };
+        tokio::join!(client_port.close(), redis.close(), etcd.close(), node.shut_down(timeout));
+        served
+    }
+
+    fn listen_ip(&self) -> IpAddr {
+        self.insecure_listen.unwrap_or(Ipv4Addr::LOCALHOST.into())
+    }
+
+    /// Binds the chosen port. Without one, binds the default port, or any free one if that is taken.
+    async fn bind_or_default(
+        &self,
+        chosen: Option<u16>,
+        default: u16,
+        hint: &str,
+    ) -> Result<TcpListener, Failure> {
+        let address = |port| SocketAddr::new(self.listen_ip(), port);
+        if let Some(port) = chosen.or(self.for_test.then_some(0)) {
+            return bind(address(port), hint).await;
+        }
+        match TcpListener::bind(address(default)).await {
+            Ok(listener) => Ok(listener),
+            Err(_) => bind(address(0), hint).await,
+        }
     }
 
     /// Creates the data directory if there is none, and binds the client port.
@@ -181,11 +239,13 @@ impl Dev {
                     client.port()
                 )));
             }
+            let client = SocketAddr::new(self.insecure_listen.unwrap_or(client.ip()), client.port());
             return Ok((bind(client, "").await?, peer));
         }
-        let listener = bind_or_default(self.port, DEFAULT_PORT, PORT_HINT).await?;
+        let listener = self.bind_or_default(self.port, DEFAULT_PORT, PORT_HINT).await?;
         let unusable = |error| Failure::Failed(format!("cannot find a free port: {error}"));
-        let client = listener.local_addr().map_err(unusable)?;
+        // The directory records no other address, so that it can be used again without --insecure-listen.
+        let client = SocketAddr::from((Ipv4Addr::LOCALHOST, listener.local_addr().map_err(unusable)?.port()));
         let peer = free_loopback_addresses(1).map_err(unusable)?[0];
         let member =
             ServerAddresses { node: ID, peer_address: peer.to_string(), client_address: client.to_string() };
@@ -201,15 +261,22 @@ impl Dev {
         etcd: SocketAddr,
         console: &str,
     ) -> Result<(), Failure> {
+        if self.for_test {
+            return output::json(&json!({ "endpoint": address, "redis": redis, "etcd": etcd }));
+        }
+        let access = match self.insecure_listen {
+            Some(ip) => format!("\nIt listens at {ip}: anyone who can connect can read and change all data."),
+            None => String::new(),
+        };
         let storage = match &self.data {
             Some(folder) => format!("The data is in {}.", folder.display()),
             None => "The data is deleted at the end; --data DIR keeps it.".to_owned(),
         };
-        let is_default_host = redis.ip().is_unspecified() || redis.ip() == Ipv4Addr::LOCALHOST;
+        let is_default_host = redis.ip() == Ipv4Addr::LOCALHOST;
         let host = if is_default_host { String::new() } else { format!(" -h {}", redis.ip()) };
         let password = if self.redis_access.has_password() { " --askpass" } else { "" };
         output::line(&format!(
-            "A server is ready at {address}. {storage}\n\nConsole: {console}\n\nFrom other terminals and programs:\n  \
+            "A server is ready at {address}. {storage}{access}\n\nConsole: {console}\n\nFrom other terminals and programs:\n  \
              export RAFTMAP_ENDPOINTS={address} RAFTMAP_INSECURE=true\n  raftmap put greeting hello\n  redis-cli -p {}{host}{password} get greeting\n  \
              etcdctl --endpoints {etcd} put color blue\n  raftmap get --map etcd color\n\nPress Ctrl-C to stop.",
             redis.port()
@@ -217,21 +284,25 @@ impl Dev {
     }
 }
 
-/// Binds the chosen loopback port. Without one, binds the default port, or any free one if that is taken.
-async fn bind_or_default(chosen: Option<u16>, default: u16, hint: &str) -> Result<TcpListener, Failure> {
-    let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    if let Some(port) = chosen {
-        return bind(address(port), hint).await;
-    }
-    match TcpListener::bind(address(default)).await {
-        Ok(listener) => Ok(listener),
-        Err(_) => bind(address(0), hint).await,
-    }
+/// The address at which programs on this machine reach a port.
+fn local(address: SocketAddr) -> SocketAddr {
+    if address.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, address.port()).into() } else { address }
+}
+
+fn no_temporary_folder(error: io::Error) -> Failure {
+    Failure::Failed(format!(
+        "cannot create a temporary folder: {error}; set TMPDIR to a writable folder, or use --data DIR"
+    ))
 }
 
 async fn bind(address: SocketAddr, hint: &str) -> Result<TcpListener, Failure> {
     let listener = TcpListener::bind(address).await;
     listener.map_err(|error| {
+        if error.kind() == io::ErrorKind::AddrNotAvailable {
+            return Failure::Usage(format!(
+                "cannot listen on {address}: this machine does not have that address"
+            ));
+        }
         Failure::Failed(format!(
             "cannot listen on {address}: {error}; stop the process that uses the port{hint}"
         ))
