@@ -31,6 +31,8 @@
 //! # Ok(()) }
 //! ```
 //!
+//! A test can get [a server of its own](testing).
+//!
 //! # Calls
 //!
 //! A call is a builder that runs when it is awaited: `client.put(key, value).ttl(ttl).await`. It sends the request to
@@ -105,6 +107,7 @@ mod security;
 mod servers;
 mod session;
 mod several_maps;
+pub mod testing;
 mod timeouts;
 mod turns;
 mod txn;

@@ -55,14 +55,16 @@ mod settings;
 use std::path::PathBuf;
 
 /// Pages whose commands need containers or several machines, install a package, or build and test the repository.
-const SKIPPED_PAGES: [&str; 8] = [
+const SKIPPED_PAGES: [&str; 10] = [
     "containers.md",
     "deploy-kubernetes.md",
     "deploy.md",
+    "install.md",
     "javascript.md",
     "jobs.md",
     "kubernetes.md",
     "python.md",
+    "test-servers.md",
     "testing.md",
 ];
 

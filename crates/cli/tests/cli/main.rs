@@ -40,6 +40,7 @@ mod shell;
 mod stopped;
 mod support;
 mod take_over;
+mod test_server;
 mod tls;
 mod token;
 mod typed;
