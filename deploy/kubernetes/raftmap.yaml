@@ -1,28 +1,40 @@
-# Three servers in the namespace raftmap. Before you apply this file, create the Secret raftmap-certs: see docs/deploy-kubernetes.md.
-apiVersion: v1
-kind: Namespace
+# Three servers in the namespace raftmap: see docs/deploy-kubernetes.md. Each version replaces this file, so keep your settings in
+# kustomization.yaml. If you installed 0.3.0 or older, first follow "Upgrade from 0.3.0 or older" there.
+#
+# The namespace, the Secrets and the ConfigMap raftmap-servers are not in this file, so that it can neither reset nor delete them.
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicy
 metadata:
   name: raftmap
-  labels:
-    pod-security.kubernetes.io/enforce: restricted
+  labels: {app.kubernetes.io/name: raftmap, app.kubernetes.io/component: guard}
+spec:
+  matchConstraints:
+    namespaceSelector:
+      matchLabels: {kubernetes.io/metadata.name: raftmap}
+    # Not statefulsets/scale: `kubectl scale` is the way to remove pods on purpose.
+    resourceRules:
+      - {apiGroups: [apps], apiVersions: [v1], resources: [statefulsets], resourceNames: [raftmap], operations: [UPDATE]}
+  # With the default reason, `kubectl apply --force` would delete the StatefulSet and create it again.
+  validations:
+    - expression: object.spec.replicas >= oldObject.spec.replicas
+      reason: Forbidden
+      messageExpression: >-
+        'this would stop servers, and the cluster could lose its majority: set the count in your kustomization.yaml to '
+        + string(oldObject.spec.replicas) + ', or see "Remove servers" in docs/deploy-kubernetes.md'
+    - expression: >-
+        object.metadata.?labels['app.kubernetes.io/managed-by'].hasValue()
+        || oldObject.metadata.?labels['app.kubernetes.io/managed-by'].orValue('') != 'kustomize'
+      reason: Forbidden
+      message: "this would undo the settings in your kustomization.yaml: copy raftmap.yaml into its folder, and use kubectl apply -k"
 ---
-# The server ID of each pod. IDs are never reused: if a pod loses its volume, give it a new ID here.
-apiVersion: v1
-kind: ConfigMap
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingAdmissionPolicyBinding
 metadata:
-  name: raftmap-servers
-  namespace: raftmap
-  labels: {app.kubernetes.io/name: raftmap}
-data:
-  cluster: shop
-  raftmap-0: "1"
-  raftmap-1: "2"
-  raftmap-2: "3"
-  # The initial members. Never change them, and do not add later servers.
-  founders: >-
-    1=raftmap-0.raftmap.raftmap.svc:7001,raftmap-0.raftmap.raftmap.svc:7000
-    2=raftmap-1.raftmap.raftmap.svc:7001,raftmap-1.raftmap.raftmap.svc:7000
-    3=raftmap-2.raftmap.raftmap.svc:7001,raftmap-2.raftmap.raftmap.svc:7000
+  name: raftmap
+  labels: {app.kubernetes.io/name: raftmap, app.kubernetes.io/component: guard}
+spec:
+  policyName: raftmap
+  validationActions: [Deny]
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -37,8 +49,15 @@ data:
     if [ -e "$DATA/identity" ]; then
       exit 0
     fi
-    id=$(cat "$SERVERS/$POD")
-    founders=$(cat "$SERVERS/founders")
+    # entry KEY DEFAULT: reads the ConfigMap raftmap-servers.
+    entry() { if [ -e "$SERVERS/$1" ]; then cat "$SERVERS/$1"; else echo "$2"; fi; }
+    addresses() { echo "$1.$DOMAIN:7001,$1.$DOMAIN:7000"; }
+    founders=$(entry founders "1=$(addresses raftmap-0) 2=$(addresses raftmap-1) 3=$(addresses raftmap-2)")
+    id=$(entry "$POD" "$(for founder in $founders; do echo "$founder"; done | sed -n "s/=$POD\..*//p")")
+    if [ -z "$id" ]; then
+      echo "$POD has no server ID: give it an unused one in the ConfigMap raftmap-servers" >&2
+      exit 2
+    fi
     case " $founders" in
       *" $id=$POD."*)
         set --
@@ -48,10 +67,10 @@ data:
         ;;
       *)
         endpoints=$(for founder in $founders; do echo "${founder#*,}"; done | paste -s -d ,)
-        set -- --join "$endpoints" --certs "$CERTS" --member "$id=$POD.$DOMAIN:7001,$POD.$DOMAIN:7000"
+        set -- --join "$endpoints" --certs "$CERTS" --member "$id=$(addresses "$POD")"
         ;;
     esac
-    exec raftmap init --cluster "$(cat "$SERVERS/cluster")" --data "$DATA" --id "$id" "$@"
+    exec raftmap init --cluster "$(entry cluster shop)" --data "$DATA" --id "$id" "$@"
 ---
 # Gives each pod a DNS name, even before it is ready: a server is ready only once it has found a majority.
 apiVersion: v1
@@ -123,10 +142,10 @@ spec:
   replicas: 3
   # Start all pods at once: a new cluster needs all of them, and later none is ready without a majority.
   podManagementPolicy: Parallel
-  # Updates restart one pod at a time, from the last to the first. A pod is ready when it knows a leader, and needs some seconds more to
-  # catch up.
+  # Updates restart one pod at a time, from the last to the first.
   updateStrategy: {type: RollingUpdate}
-  minReadySeconds: 15
+  # Clients must find a restarted pod before the next one stops, and DNS usually caches its old address for 30 s.
+  minReadySeconds: 35
   persistentVolumeClaimRetentionPolicy: {whenDeleted: Retain, whenScaled: Retain}
   selector:
     matchLabels: {app.kubernetes.io/name: raftmap}
@@ -142,12 +161,18 @@ spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
       # Run each server on its own node, and if possible in its own zone, so that they do not fail together.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector: &pods
+                matchLabels: {app.kubernetes.io/name: raftmap}
       topologySpreadConstraints:
+        # For shared-nodes.yaml, which removes the affinity.
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: DoNotSchedule
-          labelSelector: &pods
-            matchLabels: {app.kubernetes.io/name: raftmap}
+          labelSelector: *pods
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: ScheduleAnyway
@@ -217,8 +242,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # After a start, a pod is ready once it has caught up and the other servers reach it by name.
           readinessProbe:
-            httpGet: {path: /readyz, port: metrics}
+            httpGet: {path: '/readyz?rejoined=true', port: metrics}
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 2
@@ -236,8 +262,9 @@ spec:
         # The certificates and keys of all servers: each pod can read all of them. ca.key is not included.
         - name: certs
           secret: {secretName: raftmap-certs, defaultMode: 0440}
+        # The cluster's name, and the server ID of each pod that was added or has lost its volume.
         - name: servers
-          configMap: {name: raftmap-servers}
+          configMap: {name: raftmap-servers, optional: true}
         - name: init
           configMap: {name: raftmap-init}
         # Temporary files of `raftmap check` and `raftmap backup`, if you run them in a pod.
