@@ -242,7 +242,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          # After a start, a pod is ready once it has caught up and the other servers reach it by name.
+          # After a start, a pod is ready once it has caught up and its name leads to it.
           readinessProbe:
             httpGet: {path: '/readyz?rejoined=true', port: metrics}
             periodSeconds: 5
