@@ -48,7 +48,10 @@ impl Node {
         let lacks_space = status.refuses_puts || status.space.is_some_and(|space| space.is_low());
         let alarm = (probe == Probe::Healthy && lacks_space).then(|| "ALARM NOSPACE".to_owned());
         self.unready_reason_of(&status).or(alarm).map_or(Ok(()), Err)?;
-        if probe == Probe::Rejoined { Box::pin(self.check_rejoined()).await } else { Ok(()) }
+        if probe == Probe::Rejoined {
+            return Box::pin(self.shared.rejoining.check(self, &self.shared.peers)).await;
+        }
+        Ok(())
     }
 
     /// Adds the reasons why connections to other servers are missing, if this server needs them.

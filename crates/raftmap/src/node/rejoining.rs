@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use super::Node;
 use crate::api::{Call, ReadAndWrite};
+use crate::peers::Peers;
 
 /// A server has caught up if it applies within this time all that the cluster has committed.
 const LAG_MAX: Duration = Duration::from_secs(1);
@@ -16,17 +16,17 @@ pub(super) struct Rejoining {
     has_caught_up: AtomicBool,
 }
 
-impl Node {
+impl Rejoining {
     /// Succeeds if, since its start, this server has reached itself at its peer address, and has caught up.
-    pub(super) async fn check_rejoined(&self) -> Result<(), String> {
-        let Rejoining { is_found, has_caught_up } = &self.shared.rejoining;
+    pub(super) async fn check(&self, node: &impl ReadAndWrite, peers: &Peers) -> Result<(), String> {
+        let Self { is_found, has_caught_up } = self;
         if !is_found.load(Ordering::Relaxed) {
-            self.shared.peers.contacts().find_self().await?;
+            peers.contacts().find_self().await?;
             is_found.store(true, Ordering::Relaxed);
         }
         if !has_caught_up.load(Ordering::Relaxed) {
             let call = Call { request_id: String::new(), deadline: Instant::now() + LAG_MAX, trace: None };
-            let read = self.confirm_read(call).await;
+            let read = node.confirm_read(call).await;
             read.map_err(|failure| format!("it has not caught up with the leader yet: {}", failure.reason))?;
             has_caught_up.store(true, Ordering::Relaxed);
         }
