@@ -237,6 +237,8 @@ async fn a_subscriber_gets_the_events_of_a_server_that_only_reaches_the_leader()
     block_in_place(|| {
         let (mut client, mut listener) = (connect(&there, 0), listen(&here, "__keyevent@0__:*"));
         select(&mut client, "Eh");
+        // Only then does a count of 0 show that the server has noticed the partition.
+        wait_for(&there, "PUBSUB NUMPAT", "2");
         network.mute(followers[0], followers[1]);
         network.mute(followers[1], followers[0]);
         wait_for(&there, "PUBSUB NUMPAT", "0");
