@@ -51,6 +51,7 @@ mod plain_http;
 mod ports;
 #[path = "../common/process.rs"]
 mod process;
+mod processors;
 mod redis;
 mod redis_access;
 mod redis_as_one;

@@ -91,7 +91,7 @@ fn data_directories_keep_history_leases_users_and_members() {
             // As the manual says for directories that were moved.
             fs::remove_file(folder.join(format!("member-{nth}/member/raftmap.origin"))).unwrap();
         }
-        let _servers = [0, 1, 2].map(|index| cluster.spawn(index, CURRENT));
+        let _servers = [0, 1, 2].map(|index| cluster.spawn(index, &CURRENT));
         let printed = fs::read_to_string(folder.join("as-etcd.txt")).unwrap();
         for member in clients.map(Gateway::when_ready) {
             let (app, root) = (member.log_in("app"), member.log_in("root"));
@@ -224,18 +224,18 @@ fn three_members_are_upgraded_one_at_a_time_under_load() {
         wait_for_writes(&writers);
     };
 
-    restart(0, CURRENT);
+    restart(0, &CURRENT);
     move_leader(&members, 2);
     let request = json!({ "peerURLs": [format!("http://{learner}")], "isLearner": true });
     let added = members[0].change_members("cluster/member/add", &request);
     move_leader(&members, 0);
     members[2].change_members("cluster/member/remove", &json!({ "ID": added["member"]["ID"] }));
-    restart(1, CURRENT);
+    restart(1, &CURRENT);
     // A member can go back while another one runs the release.
     restart(0, &old);
-    restart(0, CURRENT);
+    restart(0, &CURRENT);
     move_leader(&members, 2);
-    restart(2, CURRENT);
+    restart(2, &CURRENT);
     members.iter().for_each(Gateway::wait_for_current_level);
     wait_for_writes(&writers);
 

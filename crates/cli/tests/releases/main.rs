@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 
 use protox::prost_reflect::{DescriptorPool, FieldDescriptor, MessageDescriptor};
 use raftmap::observe::metrics::{METRICS, MORE_METRICS};
@@ -61,10 +62,13 @@ fn no_release_is_left_out() {
     }
 }
 
-const CURRENT: &str = env!("CARGO_BIN_EXE_raftmap");
+/// The program of this build, or the one for another processor that `tests/platforms/arm` names.
+static CURRENT: LazyLock<String> = LazyLock::new(|| {
+    std::env::var("RAFTMAP_FOREIGN_BINARY").unwrap_or_else(|_| env!("CARGO_BIN_EXE_raftmap").to_owned())
+});
 
 fn raftmap(folder: &Path) -> Command {
-    command(CURRENT, folder)
+    command(&CURRENT, folder)
 }
 
 /// A program, without settings from the environment.
