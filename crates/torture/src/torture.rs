@@ -216,9 +216,9 @@ fn draw(settings: &Settings, round: u64, rng: &mut Rng) -> Vec<Fault> {
 impl<'a> Run<'a> {
     async fn start(settings: &'a Settings, supported: &SupportedFaults) -> Result<Self, Failure> {
         let mut arguments = SERVE_ARGUMENTS.to_vec();
-        // A server uses more threads if it has four or more cores. The seed selects `--cores`, so any machine tests
-        // both cases.
-        arguments.extend(["--cores", if settings.seed.is_multiple_of(2) { "2" } else { "4" }]);
+        // A server has more threads with four cores, and more again beyond. The seed selects `--cores`, so any machine
+        // tests all cases.
+        arguments.extend(["--cores", ["2", "16", "2", "4"][(settings.seed % 4) as usize]]);
         if !settings.namespaces {
             arguments.extend(redis_session::SERVE_ARGUMENTS);
             arguments.extend(settings.has_receipts().then_some("--redis-receipts"));

@@ -28,7 +28,7 @@ struct Running<'a> {
 const TOOLS: [&str; 4] = ["curl", "etcdctl", "openssl", "redis-cli"];
 
 #[test]
-#[ignore = "needs time: the demo, and a cluster for each page"]
+#[ignore = "needs a cluster for each page, and the demo"]
 fn every_command_does_what_its_page_says() {
     run_pages(|page| !uses_tools(page));
 }
