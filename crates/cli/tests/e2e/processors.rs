@@ -3,6 +3,7 @@
 use std::process::Command;
 use std::{env, fs};
 
+use raftmap::local_cluster::LocalPlan;
 use raftmap_raft::NodeId;
 
 use crate::support::load::must_put;
@@ -23,48 +24,48 @@ impl World {
         .await;
     }
 
-    /// Starts a stopped server without its state, and waits until it has a copy from one of the `running` ones.
-    async fn copy_state_to(&mut self, id: NodeId, running: &[NodeId]) {
-        for entry in fs::read_dir(self.data_dir(id)).unwrap().map(Result::unwrap) {
+    /// Kills and restarts leaders, until the leader is foreign or not.
+    async fn elect(&mut self, is_foreign: bool, load: &Load) -> NodeId {
+        for _ in 0..60 {
+            let leader = self.leader().await.unwrap();
+            if (leader == FOREIGN) == is_foreign {
+                return leader;
+            }
+            self.kill_under_load(leader, load).await;
+        }
+        panic!("the wanted server never leads");
+    }
+
+    async fn kill_under_load(&mut self, id: NodeId, load: &Load) {
+        self.kill(id).unwrap();
+        load.more(100).await;
+        self.start_mixed(&[id]).await;
+        load.more(100).await;
+    }
+
+    /// Restarts a follower without its state, and waits until it has the state of `leader`.
+    async fn copy_state(&mut self, leader: NodeId, to: NodeId) {
+        self.kill(to).unwrap();
+        for entry in fs::read_dir(self.data_dir(to)).unwrap().map(Result::unwrap) {
             if entry.file_name().to_string_lossy().starts_with("state-") && entry.path().is_dir() {
                 fs::remove_dir_all(entry.path()).unwrap();
             }
         }
-        let mark = self.log_mark(id);
-        self.start_mixed(&[id]).await;
-        self.wait_for_log(id, mark, "requesting a snapshot").await;
-        self.status_when(id, "repaired", |status| !status.state_lost && status.applied_index > 0).await;
-        self.agree(running).await;
+        let marks = [leader, to].map(|id| self.log_mark(id));
+        self.start_mixed(&[to]).await;
+        self.wait_for_log(leader, marks[0], "snapshot sent").await;
+        self.wait_for_log(to, marks[1], "this server votes again").await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a long run: tests/platforms/arm"]
 async fn they_have_equal_contents_after_kills_and_snapshots_in_both_directions() {
-    let mut world =
-        World::create_for_failover(3, |plan| plan.serve_arguments.extend(["--log-mib".into(), "1".into()]))
-            .await;
-    let (all, [native, third]) = (world.ids(), world.others(&[FOREIGN]).try_into().unwrap());
+    let short_log = |plan: &mut LocalPlan| plan.serve_arguments.extend(["--log-mib".into(), "1".into()]);
+    let mut world = World::create_for_failover(3, short_log).await;
+    let all = world.ids();
     world.start_mixed(&all).await;
-    let load = Load::start(&world, 4).await;
-    // The foreign server is killed as a leader, and then each server once.
-    let mut victims = all.iter().copied();
-    let mut has_led = false;
-    for round in 0.. {
-        assert!(round < 60, "the foreign server never leads");
-        load.more(100).await;
-        let Some(victim) = (if has_led { victims.next() } else { Some(world.leader().await.unwrap()) })
-        else {
-            break;
-        };
-        has_led |= victim == FOREIGN;
-        world.kill(victim).unwrap();
-        load.more(100).await;
-        world.start_mixed(&[victim]).await;
-    }
-    let ledger = load.stop().await;
-
-    // These go into value files, and push all earlier entries out of the log.
+    // These go into value files, and push the first entries out of the log.
     let client = world.client().await.unwrap();
     for number in 0..96 {
         must_put(&client, &format!("large/{number}"), &format!("{number} ").repeat(32 << 10)).await;
@@ -72,13 +73,14 @@ async fn they_have_equal_contents_after_kills_and_snapshots_in_both_directions()
     for id in &all {
         world.status_when(*id, "compacted", |status| status.log_base_index > 0).await;
     }
-    world.kill(FOREIGN).unwrap();
-    world.copy_state_to(FOREIGN, &all).await;
-    // Now only the foreign server can send a state.
-    world.kill(third).unwrap();
-    world.kill(native).unwrap();
-    world.copy_state_to(native, &[FOREIGN, native]).await;
-    world.start_mixed(&[third]).await;
-    // This compares the digests of all rows, too.
-    world.verify(&ledger).await;
+    let load = Load::start(&world, 4).await;
+    for id in &all {
+        world.kill_under_load(*id, &load).await;
+    }
+    world.elect(true, &load).await;
+    world.copy_state(FOREIGN, world.others(&[FOREIGN])[0]).await;
+    let native = world.elect(false, &load).await;
+    world.copy_state(native, FOREIGN).await;
+    // This also compares the digests of all rows.
+    world.verify(&load.stop().await).await;
 }
