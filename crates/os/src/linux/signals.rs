@@ -1,4 +1,4 @@
-//! Blocked signals, read from a signalfd. Unlike a handler, that shows who has sent them.
+//! Blocked signals, read from a signalfd. Unlike a handler, that shows their sender.
 
 use std::io;
 

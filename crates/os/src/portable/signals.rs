@@ -1,4 +1,4 @@
-//! Blocked signals, received with `sigwait`. That does not show who has sent them.
+//! Blocked signals, received with `sigwait`. That does not show their sender.
 
 use std::fs::File;
 use std::io;

@@ -189,8 +189,8 @@ impl Dev {
             () = interrupted => Ok(()),
         };
         drop(console);
-        // A running node could write into its folder while that is deleted.
         let timeout = if self.for_test { Duration::ZERO } else { SHUTDOWN_TIMEOUT };
+        // Also after a failure: a running node could write into its folder while that is deleted.
         tokio::join!(client_port.close(), redis.close(), etcd.close(), node.shut_down(timeout));
         served
     }
