@@ -41,7 +41,7 @@ Examples:
 /// Run one server on this machine, for development
 ///
 /// The server listens on the loopback interface, without TLS. Every program on this machine can use it. Browsers can only use the
-/// printed address of the console, which contains a random token.
+/// printed address of the console, which contains a random token. --insecure-listen lifts both limits.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Dev {
@@ -110,19 +110,7 @@ impl Dev {
     }
 
     async fn serve(self) -> Result<(), Failure> {
-        let failed = |error: io::Error| Failure::Failed(format!("cannot start: {error}"));
-        let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-        let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-        let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
-        let stdin_ended = if self.for_test { watch_stdin()? } else { Arc::default() };
-        let interrupted = async {
-            tokio::select! {
-                () = stdin_ended.notified() => {}
-                _ = terminate.recv() => {}
-                _ = interrupt.recv() => {}
-                _ = hangup.recv() => {}
-            }
-        };
+        let stop_requested = self.stop_requested()?;
         self.redis_listen.map_or(Ok(()), |address| self.redis_access.check_protects(address))?;
         let mut redis_options = self.redis_limits.options();
         redis_options.password = self.redis_access.password()?;
@@ -142,10 +130,10 @@ impl Dev {
         let etcd_listener = self.bind_or_default(self.etcd_port, ETCD_PORT, ETCD_PORT_HINT).await?;
         let mut config = NodeConfig::new(data, peer_listen, None);
         config.etcd_listen =
-            Some(EtcdListen { address: etcd_listener.local_addr().map_err(failed)?, has_tls: false });
+            Some(EtcdListen { address: etcd_listener.local_addr().map_err(cannot_start)?, has_tls: false });
         // The engine adapts to the limit of open files, so raise that first.
         let connections_max = default_connections_max(PORTS);
-        raftmap::front::guard_memory().map_err(failed)?;
+        raftmap::front::guard_memory().map_err(cannot_start)?;
         let is_open = self.insecure_listen.is_some();
         let mut options = NodeOptions::default();
         options.hides_client_address = is_open;
@@ -157,24 +145,18 @@ impl Dev {
             connections_per_address_max: connections_max,
             ..ClientPortConfig::default()
         };
-        let redis_config = self.redis_limits.port_config(&config).map_err(failed)?;
+        let redis_config = self.redis_limits.port_config(&config).map_err(cannot_start)?;
         let acceptor = ConnectionAcceptor::new(Security::Plaintext, Admission::Everyone, &redis_config);
-        let redis = RedisPort::open_with(redis_listener, acceptor, &node, redis_options).map_err(failed)?;
+        let redis =
+            RedisPort::open_with(redis_listener, acceptor, &node, redis_options).map_err(cannot_start)?;
         let etcd =
             EtcdPort::open(etcd_listener, Security::Plaintext, Admission::Everyone, config.clone(), &node);
-        let etcd = etcd.map_err(failed)?;
+        let etcd = etcd.map_err(cannot_start)?;
         let client_port =
             ClientPort::open_api(listener, Security::Plaintext, Admission::Everyone, config, node.own_api());
-        let client_port = client_port.map_err(failed)?;
+        let client_port = client_port.map_err(cannot_start)?;
         let address = local(client_port.address());
-        let console = match is_open || self.for_test {
-            true => None,
-            false => Some(
-                ConsoleProxy::open(0, vec![address.to_string()], raftmap_client::Security::Insecure).await?,
-            ),
-        };
-        let console_url =
-            console.as_ref().map_or_else(|| format!("http://{address}/console/"), ConsoleProxy::url);
+        let (console, console_url) = self.open_console(address).await?;
         let mut readiness = node.readiness();
         let serving = async {
             // Fails only if the node has stopped, which is handled below.
@@ -186,13 +168,40 @@ impl Dev {
         let served = tokio::select! {
             reason = node.failed() => return Err(Failure::ServerStopped { id: ID.0, reason }),
             served = serving => served,
-            () = interrupted => Ok(()),
+            () = stop_requested => Ok(()),
         };
         drop(console);
         let timeout = if self.for_test { Duration::ZERO } else { SHUTDOWN_TIMEOUT };
         // Also after a failure: a running node could write into its folder while that is deleted.
         tokio::join!(client_port.close(), redis.close(), etcd.close(), node.shut_down(timeout));
         served
+    }
+
+    /// Waits for a signal, or for the end of the test. Signals are caught from this call on.
+    fn stop_requested(&self) -> Result<impl Future<Output = ()> + use<>, Failure> {
+        let mut terminate = signal(SignalKind::terminate()).map_err(cannot_start)?;
+        let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot_start)?;
+        let mut hangup = signal(SignalKind::hangup()).map_err(cannot_start)?;
+        let stdin_ended = if self.for_test { watch_stdin()? } else { Arc::default() };
+        Ok(async move {
+            tokio::select! {
+                () = stdin_ended.notified() => {}
+                _ = terminate.recv() => {}
+                _ = interrupt.recv() => {}
+                _ = hangup.recv() => {}
+            }
+        })
+    }
+
+    /// The console's URL, and the proxy that guards it with a token. An open server needs none, and nor does a test.
+    async fn open_console(&self, address: SocketAddr) -> Result<(Option<ConsoleProxy>, String), Failure> {
+        if self.insecure_listen.is_some() || self.for_test {
+            return Ok((None, format!("http://{address}/console/")));
+        }
+        let proxy =
+            ConsoleProxy::open(0, vec![address.to_string()], raftmap_client::Security::Insecure).await?;
+        let url = proxy.url();
+        Ok((Some(proxy), url))
     }
 
     fn listen_ip(&self) -> IpAddr {
@@ -287,6 +296,10 @@ impl Dev {
 /// The address at which programs on this machine reach a port.
 fn local(address: SocketAddr) -> SocketAddr {
     if address.ip().is_unspecified() { (Ipv4Addr::LOCALHOST, address.port()).into() } else { address }
+}
+
+fn cannot_start(error: io::Error) -> Failure {
+    Failure::Failed(format!("cannot start: {error}"))
 }
 
 fn no_temporary_folder(error: io::Error) -> Failure {
