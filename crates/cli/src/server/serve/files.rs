@@ -23,7 +23,8 @@ pub(super) fn connections_max((requested, expected): (usize, usize), ports: usiz
     if let Some(raised) = raised(limit, needed) {
         let set =
             |files| setrlimit(Resource::Nofile, Rlimit { current: Some(files), ..limit }).map(|()| files);
-        match set(raised).or_else(|_| set(raised.min(MACOS_OPEN_MAX).max(open_files))) {
+        let can_retry = (open_files + 1..raised).contains(&MACOS_OPEN_MAX);
+        match set(raised).or_else(|error| if can_retry { set(MACOS_OPEN_MAX) } else { Err(error) }) {
             Ok(files) => open_files = files,
             Err(error) => tracing::warn!(%error, open_files, "cannot raise the limit of open files"),
         }
