@@ -60,8 +60,9 @@ pub(crate) fn add(
         return Err(Reason::MemberRemoved { id });
     }
     match replaces {
-        // An earlier request replaced it.
-        Some(replaced) if votes && view.removed.contains(&replaced) => {}
+        // An earlier request replaced it, or is about to.
+        Some(replaced)
+            if votes && (view.removed.contains(&replaced) || replaced_by(id, view) == replaces) => {}
         Some(_) if votes => return Err(Reason::VotesAlready { id }),
         Some(replaced) if !next.voters.contains(&replaced) => {
             return Err(Reason::NotAMember { id: replaced });
@@ -164,6 +165,14 @@ mod tests {
             let added = add(member_address(id, replaces), &membership, &view);
             assert_eq!(added, expected, "server {id}, replaces {replaces:?}");
         }
+    }
+
+    #[test]
+    fn a_replacement_can_be_requested_again_while_it_is_under_way() {
+        let joint = Membership { voters_outgoing: ids(&[1, 2, 3]), ..Membership::of_voters(ids(&[1, 2, 5])) };
+        let again = |replaced| add(member_address(5, Some(replaced)), &joint, &cluster().1);
+        assert_eq!(again(3), Ok(Addition::Addresses(member_address(5, Some(3)))));
+        assert_eq!(again(2), Err(Reason::VotesAlready { id: NodeId(5) }));
     }
 
     #[test]
