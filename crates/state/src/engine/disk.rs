@@ -27,7 +27,7 @@ use super::flush::Flush;
 use super::layers::flusher::Flusher;
 use super::layers::recent::{Recent, View};
 use super::lsm::tables::{Ingestion, Tables, TablesView};
-use super::merge::{Merged, Source};
+use super::merge::{Merged, existing};
 use super::options::DiskOptions;
 use super::space::DiskSpace;
 use super::values::Values;
@@ -146,6 +146,12 @@ impl DiskEngine {
     #[doc(hidden)]
     pub fn index_bytes(&self) -> usize {
         self.core.tables.index_bytes()
+    }
+
+    /// The work that all scans so far have spent on removed rows. A seek past many counts as a few rows.
+    #[doc(hidden)]
+    pub fn dead_rows_walked(&self) -> u64 {
+        self.core.recent.dead_rows_walked()
     }
 
     /// Reads from the disk, past all caches. The caller can tell from the duration whether reads work.
@@ -402,17 +408,8 @@ impl DiskSnapshot {
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + use<> {
-        let of_part = |part| {
-            let recent =
-                self.recent.ranges(part, start, end).map(|rows| -> Source { Box::new(rows.map(Ok)) });
-            let rows =
-                self.tables.range(part, start, end).map(|row| row.map(|(key, value)| (key, Some(value))));
-            recent.chain([Box::new(rows) as Source])
-        };
-        let layers = self.recent.has_removals().then(|| self.recent.clone());
-        let is_removed = move |(key, _): &Row| layers.as_ref().is_some_and(|layers| layers.has_removed(key));
-        let rows = Merged::new(layout::parts_of(start, end).flat_map(of_part));
-        rows.filter(move |row| !row.as_ref().is_ok_and(&is_removed))
+        let of_part = |part| self.recent.sources(part, start, end, self.tables.opener(part));
+        Merged::new(layout::parts_of(start, end).flat_map(of_part)).filter_map(existing)
     }
 }
 

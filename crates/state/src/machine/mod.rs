@@ -38,7 +38,6 @@ use crate::model::time_offset::TimeOffset;
 use crate::read::reader::Reader;
 use crate::rows::digest::Digest;
 use crate::rows::expiry::Deadlines;
-use crate::rows::gaps::Gaps;
 use crate::rows::lookup::{read_membership, read_scanned};
 use crate::rows::overlay::{Buffers, Overlay};
 use crate::rows::records::{PublishedRecords, Records};
@@ -66,7 +65,6 @@ pub struct StateMachine<E: Engine> {
     membership: Option<(LogIndex, Membership)>,
     milestone: Option<(LogIndex, Digest)>,
     scanned_ms: Option<u64>,
-    gaps: Arc<Gaps>,
     tracker: Arc<Tracker>,
     changes: Arc<ChangeLog>,
     /// Whether `changes` keeps anything.
@@ -150,7 +148,6 @@ impl<E: Engine> StateMachine<E> {
             membership,
             milestone: None,
             scanned_ms,
-            gaps: Arc::default(),
             tracker: Arc::new(Tracker::new(applied.position.index)),
             changes: Arc::new(ChangeLog::new(applied.moment())),
             keeps_changes: false,
@@ -240,10 +237,9 @@ impl<E: Engine> StateMachine<E> {
 
     /// Creates a handle for reads from any thread.
     pub fn reader(&self) -> Reader<E> {
-        let (gaps, changes) = (Arc::clone(&self.gaps), Arc::clone(&self.changes));
         let (summaries, records) = (self.versioned.summaries(), Arc::clone(&self.published_records));
-        let tracker = Arc::clone(&self.tracker);
-        Reader::new(self.engine.clone(), self.applied.group, gaps, changes, summaries, records, tracker)
+        let (changes, tracker) = (Arc::clone(&self.changes), Arc::clone(&self.tracker));
+        Reader::new(self.engine.clone(), self.applied.group, changes, summaries, records, tracker)
     }
 
     /// Keeps about `bytes_max` bytes of recent changes in memory for [`crate::Watcher`]. Without them, a watcher
@@ -400,10 +396,8 @@ impl<E: Engine> StateMachine<E> {
         }
         let batch = overlay.into_batch();
         self.lookahead.note_changes(&batch);
-        self.gaps.committing(&batch);
         self.tracker.applied_to(self.applied.position.index);
         self.engine.commit(batch)?;
-        self.gaps.committed();
         self.changes.applied_to(self.applied.moment(), times_changed_at);
         if times_changed_at.is_some() || std::mem::take(&mut self.dropped_map) {
             self.recheck_awaited()?;

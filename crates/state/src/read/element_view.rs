@@ -1,30 +1,26 @@
 //! Reads keys together with their elements; see [`crate::ElementsEntry`].
 
 use std::num::NonZeroU64;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use raftmap_raft::{GroupId, LogIndex};
 
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
-use crate::format::{Applied, Head, MapRow, layout, table};
+use crate::format::{Applied, Head, MapRow, table};
 use crate::model::answer::{Answer, Refusal};
 use crate::model::command::WriteId;
 use crate::model::key_range::KeyRange;
 use crate::model::map_name::{MapId, MapName};
 use crate::model::record::Record;
-use crate::rows::gaps::{Gaps, RegisteredScan};
 use crate::rows::kept::small_result;
 use crate::rows::lookup::{live_head, live_row, map_id, row_of};
-use crate::rows::scan::{Extras, Rows, decode_row, live_rows, live_rows_of, visible_rows};
+use crate::rows::scan::{Extras, Rows, decode_row, in_order, row_starts, visible_rows, whole_rows};
 
 /// All maps at one revision, with the elements of their keys.
 pub struct ElementView<E: Engine> {
     snapshot: E::Snapshot,
     applied: Applied,
-    /// Elements are often removed from one end, like the items of a queue. Known gaps let reads skip them.
-    gap_scan: RegisteredScan,
 }
 
 /// Identifies the elements of a key within a view.
@@ -85,11 +81,9 @@ impl Iterator for Elements {
 }
 
 impl<E: Engine> ElementView<E> {
-    pub(crate) fn open(engine: &E, group: GroupId, gaps: &Arc<Gaps>) -> Result<Self, StateError> {
-        let all_elements = (table::map_key(MapId::of_elements(0), &[]), table::map_end(MapId::NONE));
-        let gap_scan = gaps.register_scan(all_elements);
+    pub(crate) fn open(engine: &E, group: GroupId) -> Result<Self, StateError> {
         let snapshot = engine.snapshot();
-        Ok(Self { applied: Applied::read(&snapshot, group)?, snapshot, gap_scan })
+        Ok(Self { applied: Applied::read(&snapshot, group)?, snapshot })
     }
 
     /// The index of the last applied entry.
@@ -151,14 +145,11 @@ impl<E: Engine> ElementView<E> {
         map: MapId,
         KeyRange { start, end }: &KeyRange,
     ) -> Result<impl Iterator<Item = Result<ListedKey, StateError>> + use<E>, StateError> {
-        let read = |(start, end): (Bytes, Bytes)| -> Result<Rows, StateError> {
-            let heads = self.snapshot.heads(&start, &end);
-            Ok(Box::new(heads.map(|row| row.map(|(key, head)| (key, layout::start_of(head))))))
-        };
+        let read = |range| row_starts(&self.snapshot, range, false);
         let end = if end.is_empty() { table::map_end(map) } else { table::map_key(map, end) };
         let start = table::map_key(map, start).min(end.clone());
         let Applied { expiry, offset, .. } = self.applied;
-        let rows = visible_rows(map, (start, end), false, Extras::None, read)?;
+        let rows = visible_rows(map, (start, end), false, Extras::None, read);
         let live = rows.filter(move |row| !row.as_ref().is_ok_and(|(_, row)| !row.is_live(expiry)));
         let listed = move |(key, row): (Bytes, MapRow)| ListedKey {
             deadline_ms: row.deadline_ms,
@@ -195,7 +186,7 @@ impl<E: Engine> ElementView<E> {
         reverse: bool,
     ) -> Result<Elements, StateError> {
         let range = (table::map_key(id, start), table::map_key(id, end));
-        live_rows(&self.snapshot, &self.applied, &self.gap_scan, range, reverse).map(Elements)
+        Ok(Elements(whole_rows(&self.snapshot, range, reverse)))
     }
 
     /// Like [`Self::elements`], but the values are empty and are not read.
@@ -208,12 +199,7 @@ impl<E: Engine> ElementView<E> {
         (start, end): (&[u8], &[u8]),
         reverse: bool,
     ) -> Result<Elements, StateError> {
-        let read = |(start, end): &(Bytes, Bytes)| -> Rows {
-            let rows =
-                self.snapshot.keys(start, end).map(|key| Ok((key?, Bytes::from_static(MapRow::BLANK))));
-            if reverse { Box::new(rows.rev()) } else { Box::new(rows) }
-        };
-        let range = (table::map_key(id, start), table::map_key(id, end));
-        live_rows_of(read, &self.applied, &self.gap_scan, range, reverse).map(Elements)
+        let keys = self.snapshot.keys(&table::map_key(id, start), &table::map_key(id, end));
+        Ok(Elements(in_order(keys.map(|key| Ok((key?, Bytes::from_static(MapRow::BLANK)))), reverse)))
     }
 }

@@ -19,10 +19,9 @@ use crate::model::command::{Member, MemberAddress};
 use crate::model::map_name::MapName;
 use crate::model::request::{Condition, Get, Scan};
 use crate::rows::applied_state::AppliedState;
-use crate::rows::gaps::Gaps;
 use crate::rows::lookup::{live_row, map_id, read_compared, read_membership};
 use crate::rows::records::{PublishedRecords, Records};
-use crate::rows::scan::{ElementsReader, Extras, ScanCursor, live_rows, live_starts, visible_rows};
+use crate::rows::scan::{ElementsReader, Extras, ScanCursor, row_starts, visible_rows, whole_rows};
 use crate::rows::tracker::{Tracked, Tracker};
 use crate::rows::whole_hash::{self, Joined, Joiner, WHOLE_HASH_BYTES_MAX};
 use crate::versioned::{self, Summaries};
@@ -36,7 +35,6 @@ use crate::watch::{ChangeLog, ChangedKeys, MapChange};
 pub struct Reader<E> {
     engine: E,
     group: GroupId,
-    gaps: Arc<Gaps>,
     changes: Arc<ChangeLog>,
     summaries: Arc<Summaries>,
     records: Arc<PublishedRecords>,
@@ -172,22 +170,12 @@ impl<E: Engine> Reader<E> {
     pub(crate) fn new(
         engine: E,
         group: GroupId,
-        gaps: Arc<Gaps>,
         changes: Arc<ChangeLog>,
         summaries: Arc<Summaries>,
         records: Arc<PublishedRecords>,
         tracker: Arc<Tracker>,
     ) -> Self {
-        Self {
-            engine,
-            group,
-            gaps,
-            changes,
-            summaries,
-            records,
-            tracker,
-            hash_bytes_max: WHOLE_HASH_BYTES_MAX,
-        }
+        Self { engine, group, changes, summaries, records, tracker, hash_bytes_max: WHOLE_HASH_BYTES_MAX }
     }
 
     /// The latest records. This needs no disk access.
@@ -282,7 +270,7 @@ impl<E: Engine> Reader<E> {
     /// # Errors
     /// If the engine fails; the node must stop.
     pub fn open_element_view(&self) -> Result<ElementView<E>, StateError> {
-        ElementView::open(&self.engine, self.group, &self.gaps)
+        ElementView::open(&self.engine, self.group)
     }
 
     /// Starts to note the writes of some keys.
@@ -341,25 +329,15 @@ impl<E: Engine> Reader<E> {
             let view = versioned::View::<E>::new(Arc::new(snapshot), &applied, Arc::default())?;
             return ScanCursor::new(view.current_rows(scan)?, scan, &applied, ElementsReader::none());
         }
-        let mut id = map_id(&snapshot, &applied, map)?;
-        loop {
-            let start = table::map_key(id, &scan.start);
-            let end = if scan.end.is_empty() { table::map_end(id) } else { table::map_key(id, &scan.end) };
-            let gap_scan = self.gaps.register_scan((start.clone(), end.clone()));
-            let (snapshot, applied) = self.view()?;
-            match map_id(&snapshot, &applied, map)? {
-                current if current == id => {
-                    let live = if scan.keys_only { live_starts } else { live_rows };
-                    let read = |range| live(&snapshot, &applied, &gap_scan, range, scan.reverse);
-                    let rows = visible_rows(id, (start, end), scan.reverse, extras, read)?;
-                    let with_elements = extras == Extras::TimersAndElements;
-                    let elements = ElementsReader::new(snapshot, self.hash_bytes_max, with_elements);
-                    return ScanCursor::new(rows, scan, &applied, elements);
-                }
-                // The map was dropped or created meanwhile.
-                current => id = current,
-            }
-        }
+        let id = map_id(&snapshot, &applied, map)?;
+        let start = table::map_key(id, &scan.start);
+        let end = if scan.end.is_empty() { table::map_end(id) } else { table::map_key(id, &scan.end) };
+        let read = if scan.keys_only { row_starts } else { whole_rows };
+        let read = |range| read(&snapshot, range, scan.reverse);
+        let rows = visible_rows(id, (start, end), scan.reverse, extras, read);
+        let elements =
+            ElementsReader::new(snapshot, self.hash_bytes_max, extras == Extras::TimersAndElements);
+        ScanCursor::new(rows, scan, &applied, elements)
     }
 
     /// The names of all maps that have keys, in order.

@@ -68,7 +68,7 @@ impl Deadlines {
 struct DeadlineIndex {
     span: Span,
     /// No key has an earlier deadline. The next deadline can be later, since removing or updating a key does not change
-    /// this value: finding the next deadline would scan all removed rows each time.
+    /// this value: finding the next deadline would take a scan each time.
     earliest_ms: u64,
     /// No row of the index has a smaller key. Starting here instead of at the deadline skips removed rows, which
     /// matters if many keys share a deadline.

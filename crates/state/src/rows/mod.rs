@@ -3,14 +3,13 @@
 //! | files | task |
 //! |---|---|
 //! | `lookup`, `scan` | read one key, or a range, from a snapshot |
-//! | `gaps`, `whole_hash` | let such reads skip empty ranges, and return a Redis hash as one value |
+//! | `whole_hash` | lets such reads return a Redis hash as one value |
 //! | `overlay`, `digest` | collect the changes of a batch, and hash them |
 //! | `applied_state`, `expiry`, `kept`, `records` | one kind of row each: the applied position, deadlines, results for retries, facts about the cluster |
 
 pub(crate) mod applied_state;
 pub(crate) mod digest;
 pub(crate) mod expiry;
-pub(crate) mod gaps;
 pub(crate) mod kept;
 pub(crate) mod lookup;
 pub(crate) mod overlay;

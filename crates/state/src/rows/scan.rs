@@ -3,7 +3,6 @@
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
-use super::gaps::{KeyRange, RegisteredScan};
 use super::whole_hash::{self, Joined};
 use crate::engine::{Row, Snapshot};
 use crate::error::{EngineError, StateError};
@@ -16,6 +15,9 @@ use crate::model::map_name::MapId;
 use crate::model::record::Record;
 use crate::model::request::{ElementChanges, Scan};
 use crate::model::time_offset::TimeOffset;
+
+/// A range of row keys, from the first (inclusive) to the second (exclusive).
+type KeyRange = (Bytes, Bytes);
 
 /// Rows of a map, in the order of a scan.
 pub(crate) type Rows = Box<dyn Iterator<Item = Result<Row, EngineError>> + Send>;
@@ -49,10 +51,6 @@ impl ElementsReader {
     }
 }
 
-/// How many rows a scan looks up with the help of known gaps: the first one, and the next one, which tells whether more
-/// follow.
-const LOOKAHEAD_ROWS: usize = 2;
-
 /// The size of the elements in one record of a scan. A single element can be larger.
 const ELEMENTS_BYTES_MAX: usize = 64 << 10;
 
@@ -61,66 +59,23 @@ const ELEMENTS_BYTES_MAX: usize = 64 << 10;
 const UNCOUNTED_VALUE_BYTES_MAX: usize = 1 << 20;
 const DISCARDED_VALUE_DIVISOR: u64 = 256;
 
-/// The rows of a range, from its first live key on. Skips known gaps, and reports new ones.
-pub(crate) fn live_rows(
-    snapshot: &impl Snapshot,
-    applied: &Applied,
-    gap_scan: &RegisteredScan,
-    range: KeyRange,
+/// Sorted rows, in the order of a scan.
+pub(crate) fn in_order(
+    rows: impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static,
     reverse: bool,
-) -> Result<Rows, StateError> {
-    let read = |(start, end): &KeyRange| -> Rows {
-        let rows = snapshot.range(start, end);
-        if reverse { Box::new(rows.rev()) } else { Box::new(rows) }
-    };
-    live_rows_of(read, applied, gap_scan, range, reverse)
+) -> Rows {
+    if reverse { Box::new(rows.rev()) } else { Box::new(rows) }
 }
 
-/// Like [`live_rows`], but values that are in files are cut.
-pub(crate) fn live_starts(
-    snapshot: &impl Snapshot,
-    applied: &Applied,
-    gap_scan: &RegisteredScan,
-    range: KeyRange,
-    reverse: bool,
-) -> Result<Rows, StateError> {
-    let read = |(start, end): &KeyRange| -> Rows {
-        let rows = snapshot.heads(start, end).map(|row| row.map(|(key, head)| (key, layout::start_of(head))));
-        if reverse { Box::new(rows.rev()) } else { Box::new(rows) }
-    };
-    live_rows_of(read, applied, gap_scan, range, reverse)
+/// The rows of a range, in the order of a scan.
+pub(crate) fn whole_rows(snapshot: &impl Snapshot, (start, end): KeyRange, reverse: bool) -> Rows {
+    in_order(snapshot.range(&start, &end), reverse)
 }
 
-/// Like [`live_rows`], for the rows that `read` returns in the order of the scan.
-pub(crate) fn live_rows_of(
-    read: impl Fn(&KeyRange) -> Rows,
-    applied: &Applied,
-    gap_scan: &RegisteredScan,
-    mut left: KeyRange,
-    reverse: bool,
-) -> Result<Rows, StateError> {
-    let revision = applied.position.index;
-    let mut rows: Rows = Box::new(std::iter::empty());
-    let mut found = Vec::with_capacity(LOOKAHEAD_ROWS);
-    while found.len() < LOOKAHEAD_ROWS {
-        let narrowed = gap_scan.narrow(&left, revision, reverse);
-        if found.is_empty() || narrowed != left {
-            rows = read(&narrowed);
-        }
-        let Some(row) = next_live_row(&mut rows, applied.expiry)? else {
-            gap_scan.found_empty(left, revision);
-            break;
-        };
-        let (key, next_key) = (row.0.clone(), Bytes::from([&row.0[..], &[0]].concat()));
-        let (empty, rest) = match reverse {
-            true => ((next_key, left.1), (left.0, key)),
-            false => ((left.0, key), (next_key, left.1)),
-        };
-        gap_scan.found_empty(empty, revision);
-        left = rest;
-        found.push(Ok(row));
-    }
-    Ok(Box::new(found.into_iter().chain(rows)))
+/// Like [`whole_rows`], but values that are in files are cut.
+pub(crate) fn row_starts(snapshot: &impl Snapshot, (start, end): KeyRange, reverse: bool) -> Rows {
+    let heads = snapshot.heads(&start, &end);
+    in_order(heads.map(|row| row.map(|(key, head)| (key, layout::start_of(head)))), reverse)
 }
 
 /// What a scan returns besides a user's keys.
@@ -138,11 +93,11 @@ pub(crate) fn visible_rows(
     (start, end): KeyRange,
     reverse: bool,
     extras: Extras,
-    read: impl Fn(KeyRange) -> Result<Rows, StateError>,
-) -> Result<KeyRows, StateError> {
+    read: impl Fn(KeyRange) -> Rows,
+) -> KeyRows {
     let (timers_start, timers_end) = (table::map_key(map, TIMER_PREFIX), table::map_key(map, TIMERS_END));
     let rows: Rows = if extras != Extras::None || end <= timers_start || timers_end <= start {
-        read((start, end))?
+        read((start, end))
     } else {
         // A map can have a timer for each key, so they are not even read.
         let mut parts = [(start, timers_start), (timers_end, end)];
@@ -150,20 +105,9 @@ pub(crate) fn visible_rows(
             parts.reverse();
         }
         let parts = parts.into_iter().filter(|(start, end)| start < end).map(read);
-        Box::new(parts.collect::<Result<Vec<_>, _>>()?.into_iter().flatten())
+        Box::new(parts.collect::<Vec<_>>().into_iter().flatten())
     };
-    Ok(Box::new(rows.map(decode_row).filter(|row| !row.as_ref().is_ok_and(|(key, _)| is_import_key(key)))))
-}
-
-/// The next row whose key has not expired.
-fn next_live_row(rows: &mut Rows, expiry: ExpiryTime) -> Result<Option<Row>, StateError> {
-    for row in rows {
-        let (key, value) = row?;
-        if MapRow::decode(value.clone())?.is_live(expiry) {
-            return Ok(Some((key, value)));
-        }
-    }
-    Ok(None)
+    Box::new(rows.map(decode_row).filter(|row| !row.as_ref().is_ok_and(|(key, _)| is_import_key(key))))
 }
 
 pub(crate) fn decode_row(row: Result<Row, EngineError>) -> KeyRow {

@@ -22,6 +22,7 @@ mod members;
 mod model;
 mod reads;
 mod refused;
+mod removed_rows;
 mod renewals;
 mod repairs;
 mod scans;

@@ -10,7 +10,6 @@ use raftmap_state::{DiskEngine, DiskOptions, Engine, Get, MemoryEngine, Operatio
 use crate::common::{
     Server, StopOnDrop, at, bytes, delete, entry, put, put_with_ttl, record, scan_all, txn, write,
 };
-use crate::tombstones::TombstoneEngine;
 
 fn names(records: &[Record]) -> Vec<&str> {
     records.iter().map(|record| std::str::from_utf8(&record.key).unwrap()).collect()
@@ -193,37 +192,20 @@ fn a_read_during_writes_sees_exactly_the_state_at_its_revision() {
     });
 }
 
-/// A consumer takes the first item of a queue, or the second if another consumer is working on the first. Neither may
-/// have to skip all items taken before.
-#[test]
-fn scans_do_not_visit_the_same_removed_keys_again() {
-    for (reverse, item) in [(false, 0), (true, 0), (false, 1), (true, 1)] {
-        let engine = TombstoneEngine::default();
-        let mut server = Server::on(engine.clone());
-        for n in 0..300 {
-            server.write(put(&format!("q/{n:03}"), "job")).unwrap();
-        }
-        let scan = Scan { start: bytes("q/"), end: bytes("q0"), limit: 2, reverse, ..Scan::default() };
-        let next = |server: &Server<TombstoneEngine>| {
-            let page = server.machine.reader().scan(&scan).unwrap().next_page(u64::MAX).unwrap();
-            String::from_utf8(page.records[item].key.to_vec()).unwrap()
-        };
-        for taken in 0..200 {
-            let key = next(&server);
-            let number = if reverse { 299 - item - taken } else { item + taken };
-            assert_eq!(key, format!("q/{number:03}"));
-            server.write(delete(&key)).unwrap();
-        }
-        let skipped = engine.skipped();
-        assert!(skipped <= 2 * 200, "{skipped} removed keys were skipped by 200 scans, item {item}");
-    }
-}
-
-/// Each entry sets one key and removes the previous one at varying places. A scan that skips a gap must not miss the
-/// key.
+/// Each entry sets one key and removes the previous one at varying places. A scan that skips removed rows must not
+/// miss the key.
 #[test]
 fn a_scan_during_writes_finds_the_only_existing_key() {
-    let mut server = Server::in_memory();
+    let directory = tempfile::tempdir().unwrap();
+    let engine = DiskEngine::open(directory.path(), DiskOptions::default()).unwrap();
+    let mut server = Server::on(engine.clone());
+    let keys = || (0..100).map(|number| format!("k{number:02}"));
+    keys().for_each(|key| _ = server.write(put(&key, "")).unwrap());
+    engine.persist().unwrap();
+    keys().for_each(|key| _ = server.write(put(&key, "")).unwrap());
+    // With this, both the tables and the newest layer keep their removed rows.
+    let _early = engine.snapshot();
+    keys().for_each(|key| _ = server.write(delete(&key)).unwrap());
     server.write(put("k50", "")).unwrap();
     let reader = server.machine.reader();
     let done = AtomicBool::new(false);

@@ -30,17 +30,8 @@ pub(crate) struct LayerRange {
     rows_per_fetch: usize,
 }
 
-impl View {
-    /// The changed rows from `start` (inclusive) to `end` (exclusive): one iterator for each layer, newest first.
-    pub(crate) fn ranges(&self, part: Part, start: &[u8], end: &[u8]) -> impl Iterator<Item = LayerRange> {
-        self.layers
-            .iter()
-            .map(move |layer| LayerRange::new(self.clone(), Arc::clone(layer), part, start, end))
-    }
-}
-
 impl LayerRange {
-    fn new(view: View, layer: Arc<Layer>, part: Part, start: &[u8], end: &[u8]) -> Self {
+    pub(super) fn new(view: View, layer: Arc<Layer>, part: Part, start: &[u8], end: &[u8]) -> Self {
         let bounds = || (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
         let unread =
             (start < end).then(bounds).map(|(start, end)| (Bound::Included(start), Bound::Excluded(end)));

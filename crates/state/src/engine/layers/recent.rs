@@ -10,6 +10,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher;
 use std::ops::Bound;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Weak};
 use std::time::Instant;
 
@@ -21,6 +22,7 @@ use indexmap::map::raw_entry_v1::RawEntryApiV1;
 
 use super::history_rows::{HistoryRow, HistoryRows};
 use super::sorted_batch::SortedBatch;
+use super::stretches::{KeyRange, Sequence, Stretches};
 use crate::engine::RowChange;
 use crate::format::layout::{self, Part};
 
@@ -30,13 +32,12 @@ const ROW_OVERHEAD_BYTES: usize = 176;
 /// The same in a [`SortedBatch`].
 const SORTED_ROW_BYTES: usize = 96;
 
-/// The number of a commit.
-type Sequence = u64;
-
 /// All layers, and the open views of them.
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
     state: Mutex<State>,
+    /// See [`crate::engine::DiskEngine::dead_rows_walked`].
+    dead_rows_walked: AtomicU64,
 }
 
 #[derive(Debug, Default)]
@@ -52,6 +53,8 @@ struct State {
     large: Vec<(Weak<Layer>, usize)>,
     /// The number of open views for each commit that they show.
     open: BTreeMap<Sequence, usize>,
+    /// Replaced whenever a layer has moved to the tables. Merges change no live row, so they keep it true.
+    dead_in_tables: Arc<Mutex<Stretches>>,
 }
 
 /// What all commits so far have removed.
@@ -85,7 +88,9 @@ struct Rows {
     in_order: BTreeMap<ByteView, usize>,
     /// The indexes of removed rows that were still in `in_order` for an open view.
     lingering: VecDeque<usize>,
-    /// Whether a row of `by_key` has ever been removed.
+    /// Where the layer lists only dead rows: lingering ones, and those that a later layer has removed.
+    dead: Mutex<Stretches>,
+    /// Whether a row has ever been removed.
     has_removals: bool,
     /// Instead of the two maps, in the layer of a very large batch.
     sorted: SortedBatch,
@@ -121,22 +126,25 @@ struct Version {
 
 /// A view of the rows that were committed, but not in tables, at one moment.
 #[derive(Clone, Debug)]
-pub(crate) struct View {
-    /// Newest first.
-    pub(crate) layers: Vec<Arc<Layer>>,
-    open_view: Arc<OpenView>,
-}
+pub(crate) struct View(Arc<OpenView>);
 
 /// Registers an open view, so that its row versions are kept.
 #[derive(Debug)]
 struct OpenView {
     recent: Arc<Recent>,
     at: Sequence,
+    /// Newest first.
+    layers: Vec<Arc<Layer>>,
+    dead_in_tables: Arc<Mutex<Stretches>>,
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Recent {
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 
     /// Applies a batch atomically. Returns the new size of the newest layer, in bytes. There must be only one writer.
@@ -177,6 +185,7 @@ impl Recent {
         });
         let memory_bytes = rows.bytes - batch.len() * (ROW_OVERHEAD_BYTES - SORTED_ROW_BYTES);
         rows.sorted = SortedBatch::new(batch);
+        rows.has_removals = rows.removed > 0;
         let mut state = self.state();
         state.removals = removals;
         let layer = Arc::new(Layer { rows: RwLock::new(rows) });
@@ -197,9 +206,9 @@ impl Recent {
         *state.open.entry(at).or_default() += 1;
         let layers = std::iter::once(&state.newest).chain(state.sealed.iter().rev()).cloned().collect();
         // Still locked, so that no layer moves to the tables between the two views.
-        let tables = open_tables();
+        let (tables, dead_in_tables) = (open_tables(), Arc::clone(&state.dead_in_tables));
         drop(state);
-        (View { layers, open_view: Arc::new(OpenView { recent: Arc::clone(self), at }) }, tables)
+        (View(Arc::new(OpenView { recent: Arc::clone(self), at, layers, dead_in_tables })), tables)
     }
 
     /// Seals the newest layer, unless it is empty. Must be called between two commits.
@@ -239,6 +248,10 @@ impl Recent {
         self.state().removals
     }
 
+    pub(crate) fn dead_rows_walked(&self) -> u64 {
+        self.dead_rows_walked.load(Ordering::Relaxed)
+    }
+
     /// The number of removed rows in the newest layer.
     pub(crate) fn removed(&self) -> u64 {
         self.state().newest.read().removed as u64
@@ -251,8 +264,15 @@ impl Recent {
 
     /// Drops the oldest sealed layer, whose rows are in tables.
     pub(crate) fn remove_oldest_sealed(&self) {
+        let layer = self.oldest_sealed().expect("a sealed layer stays until it is flushed");
+        let earlier = Arc::clone(&self.state().dead_in_tables);
+        let mut dead = locked(&earlier).clone();
+        for range in dead.ranges() {
+            dead.split(layer.read().keys_with_values(&range));
+        }
         let mut state = self.state();
-        let layer = state.sealed.remove(0);
+        state.sealed.remove(0);
+        state.dead_in_tables = Arc::new(Mutex::new(dead));
         state.flushed.retain(|(layer, _)| layer.strong_count() > 0);
         state.flushed.push((Arc::downgrade(&layer), Instant::now()));
     }
@@ -329,9 +349,41 @@ impl Layer {
             false => range.take(max).collect(),
         }
     }
+
+    /// See [`Stretches::skip`].
+    pub(super) fn skip_dead(&self, bound: &[u8], at: Sequence, from_back: bool) -> Option<Bytes> {
+        locked(&self.read().dead).skip(bound, at, from_back)
+    }
+
+    /// See [`Stretches::add`].
+    pub(super) fn add_dead(&self, range: &KeyRange, at: Sequence, open: &[Sequence]) {
+        let rows = self.read();
+        let mut dead = locked(&rows.dead);
+        for unknown in dead.add(range, at, open) {
+            // The scan has not seen what later commits have set there.
+            let later = rows.listed(&unknown).filter(|(_, now)| now.since > at);
+            dead.split(later.map(|(key, _)| key));
+        }
+    }
+}
+
+fn bounds((start, end): &KeyRange) -> (Bound<&[u8]>, Bound<&[u8]>) {
+    (Bound::Included(start), Bound::Excluded(end))
 }
 
 impl Rows {
+    /// The rows of `in_order` in a range, with their current versions.
+    fn listed(&self, range: &KeyRange) -> impl DoubleEndedIterator<Item = (&[u8], &Version)> {
+        let listed = self.in_order.range::<[u8], _>(bounds(range));
+        listed.map(|(key, index)| (&key[..], &self.by_key[*index].now))
+    }
+
+    fn keys_with_values<'a>(&'a self, range: &'a KeyRange) -> impl DoubleEndedIterator<Item = &'a [u8]> {
+        let listed = self.listed(range).filter(|(_, now)| now.value.is_some()).map(|(key, _)| key);
+        let sorted = self.sorted.range(bounds(range)).filter(|(_, value)| value.is_some());
+        listed.chain(sorted.map(|(key, _)| &key[..]))
+    }
+
     /// The number of rows besides the history.
     fn len(&self) -> usize {
         self.by_key.len() + self.sorted.len()
@@ -367,7 +419,7 @@ impl Rows {
             let versions = Versions { now, before: Vec::new(), began_with_value: value.is_some() };
             let (index, _) = self.by_key.insert_full(key.clone(), versions);
             if value.is_some() {
-                self.in_order.insert(key, index);
+                self.list(key, index);
             }
             return;
         };
@@ -396,7 +448,7 @@ impl Rows {
             *now = Version { since, value: value.map(|value| copy_into(old, value)) };
         }
         match (was_removed, value) {
-            (true, Some(_)) => _ = self.in_order.insert(self.key_at(index), index),
+            (true, Some(_)) => self.list(self.key_at(index), index),
             (false, None) => self.unlist(index, open),
             _ => {}
         }
@@ -404,6 +456,12 @@ impl Rows {
 
     fn key_at(&self, index: usize) -> ByteView {
         self.by_key.get_index(index).expect("rows keep their indexes").0.clone()
+    }
+
+    /// Puts a row that has got a value into the order.
+    fn list(&mut self, key: ByteView, index: usize) {
+        self.dead.get_mut().unwrap_or_else(PoisonError::into_inner).split_at(&key);
+        self.in_order.insert(key, index);
     }
 
     /// Takes a row out of the order if it is removed, or notes that an open view still sees it.
@@ -424,6 +482,10 @@ impl Rows {
         for _ in 0..count.min(self.lingering.len()) {
             let Some(index) = self.lingering.pop_front() else { break };
             self.unlist(index, open);
+        }
+        if self.lingering.is_empty() {
+            // The newest layer lists no other dead rows, and splitting stretches would slow down commits.
+            self.dead = Mutex::default();
         }
     }
 }
@@ -465,12 +527,12 @@ impl View {
     /// The row, or `Some(None)` if it was removed. `None`: the layers do not have it.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
         if layout::is_history(key) {
-            return self.layers.iter().find_map(|layer| layer.read().history.get(key, self.at())).map(Some);
+            return self.layers().iter().find_map(|layer| layer.read().history.get(key, self.at())).map(Some);
         }
-        self.layers.iter().find_map(|layer| {
+        self.layers().iter().find_map(|layer| {
             let rows = layer.read();
             match rows.by_key.get(key) {
-                Some(versions) => Some(versions.at(self.open_view.at)?.value.clone()),
+                Some(versions) => Some(versions.at(self.at())?.value.clone()),
                 None => rows.sorted.get(key),
             }
         })
@@ -481,20 +543,38 @@ impl View {
         let is_removed = |layer: &Arc<Layer>| {
             let rows = layer.read();
             match rows.by_key.get(key) {
-                Some(versions) => Some(versions.at(self.open_view.at)?.value.is_none()),
+                Some(versions) => Some(versions.at(self.at())?.value.is_none()),
                 None => Some(rows.sorted.get(key)?.is_none()),
             }
         };
-        self.layers.iter().find_map(is_removed) == Some(true)
+        self.layers().iter().find_map(is_removed) == Some(true)
     }
 
     /// If not, [`Self::has_removed`] tells nothing that the ranges do not show.
     pub(crate) fn has_removals(&self) -> bool {
-        self.layers.iter().any(|layer| layer.read().has_removals)
+        self.layers().iter().any(|layer| layer.read().has_removals)
     }
 
     pub(crate) fn at(&self) -> Sequence {
-        self.open_view.at
+        self.0.at
+    }
+
+    /// Newest first.
+    pub(super) fn layers(&self) -> &[Arc<Layer>] {
+        &self.0.layers
+    }
+
+    pub(super) fn dead_in_tables(&self) -> MutexGuard<'_, Stretches> {
+        locked(&self.0.dead_in_tables)
+    }
+
+    /// The commits that this and all other open views show.
+    pub(super) fn open_commits(&self) -> Vec<Sequence> {
+        self.0.recent.state().open.keys().copied().collect()
+    }
+
+    pub(super) fn count_dead_rows(&self, rows: u64) {
+        self.0.recent.dead_rows_walked.fetch_add(rows, Ordering::Relaxed);
     }
 }
 
@@ -582,10 +662,9 @@ mod tests {
         recent.commit(&[remove("a"), set("c", "1")]);
         recent.commit(&[remove("c")]);
         assert_eq!(listed(), 2, "the view sees `a`, but has never seen `c`");
-        assert_eq!(
-            early.ranges(Part::Rows, b"a", b"z").flatten().collect::<Vec<_>>(),
-            [set("a", "1"), set("b", "1")]
-        );
+        let all = (Bound::Unbounded, Bound::Unbounded);
+        let rows = early.layers()[0].some_rows(Part::Rows, all, early.at(), 9, false);
+        assert_eq!(rows, [set("a", "1"), set("b", "1")]);
         assert_eq!([&early, &view(&recent)].map(|view| view.has_removed(b"a")), [false, true]);
         drop(early);
         recent.commit(&[set("b", "2")]);
@@ -637,6 +716,6 @@ mod tests {
             (open_view.get(b"a"), open_view.get(b"b")),
             (Some(Some("1".into())), Some(Some("2".into())))
         );
-        assert_eq!(view(&recent).layers.len(), 1);
+        assert_eq!(view(&recent).layers().len(), 1);
     }
 }

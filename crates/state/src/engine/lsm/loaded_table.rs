@@ -3,15 +3,13 @@
 //! A get in a file searches a filter, an index and a block, each in the block cache. Here, it takes one hash lookup.
 
 use std::hash::BuildHasher;
-use std::ops::{Bound, Range};
+use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 
 use crate::engine::RowChange;
-
-pub(super) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
 /// Each row begins with the u16 size of its key, and the u32 size of its value.
 const HEADER_BYTES: usize = 6;
@@ -97,37 +95,22 @@ impl LoadedTable {
         Some(places(&self.rows, *start).1.map(|value| &self.rows[value]))
     }
 
-    /// The numbers of the rows within bounds.
-    pub(super) fn numbers(&self, (start, end): Bounds<'_>) -> Range<usize> {
-        let before = |bound: &[u8], or_equal: bool| {
-            self.starts.partition_point(|start| {
-                let order = key_at(&self.rows, *start).cmp(bound);
-                order.is_lt() || (or_equal && order.is_eq())
-            })
-        };
-        let first = match start {
-            Bound::Included(key) => before(key, false),
-            Bound::Excluded(key) => before(key, true),
-            Bound::Unbounded => 0,
-        };
-        first..match end {
-            Bound::Included(key) => before(key, true),
-            Bound::Excluded(key) => before(key, false),
-            Bound::Unbounded => self.starts.len(),
-        }
+    /// The numbers of the rows from `start` (inclusive) to `end` (exclusive).
+    pub(super) fn numbers(&self, start: &[u8], end: &[u8]) -> Range<usize> {
+        let before = |bound| self.starts.partition_point(|start| key_at(&self.rows, *start) < bound);
+        before(start)..before(end)
     }
 
-    /// The row with this number. It keeps the whole table in memory.
+    /// The row with this number. It is a copy, since a slice would keep the whole table in memory.
     pub(super) fn row(&self, number: usize) -> RowChange {
         let (key, value) = places(&self.rows, self.starts[number]);
-        (self.rows.slice(key), value.map(|value| self.rows.slice(value)))
+        let copy = |place: Range<usize>| Bytes::copy_from_slice(&self.rows[place]);
+        (copy(key), value.map(copy))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::ops::Bound::{Excluded, Included, Unbounded};
-
     use super::*;
 
     #[test]
@@ -144,8 +127,10 @@ mod tests {
             [a, b, c, d].map(|key| table.get(key)),
             [Some(Some(&b"new"[..])), Some(None), Some(Some(&b""[..])), None]
         );
-        let bounds = [(Included(a), Excluded(c)), (Excluded(a), Included(c)), (Included(d), Unbounded)];
-        assert_eq!(bounds.map(|bounds| table.numbers(bounds)), [0..2, 1..3, 3..3]);
+        assert_eq!(
+            [(a, c), (b, d), (d, d)].map(|(start, end)| table.numbers(start, end)),
+            [0..2, 1..3, 3..3]
+        );
         assert_eq!([table.row(0), table.row(1)], [("a".into(), Some("new".into())), ("b".into(), None)]);
     }
 }

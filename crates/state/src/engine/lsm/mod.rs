@@ -17,7 +17,7 @@
 //! - Tables that do not overlap join one run. (`ascending_ingestions_form_one_run`)
 //! - A version lists its runs newest first, and the tables of a run in key order. A scan of a table returns its rows
 //!   and tombstones in key order. (`tables_that_are_read_often_are_loaded_until_they_are_replaced`)
-//! - A read takes keys and bounds of up to 65,535 bytes; longer ones cause a panic.
+//! - Keys have up to 65,535 bytes. The bounds of a table's range can be longer.
 //!   (`reads_take_keys_that_are_too_long_to_be_stored`)
 //! - A merge keeps only the newest item of a key below a sequence number, its *watermark*.
 //!   (`removed_rows_free_disk_space_without_another_write`)

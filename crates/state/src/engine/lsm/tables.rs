@@ -5,7 +5,6 @@
 //! rows. They need space for their output first, so a nearly full disk is merged in parts.
 
 use std::io;
-use std::ops::Bound::{Excluded, Included};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -27,7 +26,9 @@ use crate::engine::cleaner::FreeSpace;
 use crate::engine::files::{FileCheck, WrittenFile};
 use crate::engine::flush::{Flush, TableWriter};
 use crate::engine::layers::flusher::{Freed, Store};
+use crate::engine::layers::live_range::OpenTables;
 use crate::engine::layers::recent::{Layer, LayerRow, Recent};
+use crate::engine::merge::existing;
 use crate::engine::options::DiskOptions;
 use crate::engine::space::DiskSpace;
 use crate::engine::values::store::{MARKER_KEY, Marker, ValueStore};
@@ -429,21 +430,24 @@ impl TablesView {
         self.set.of(if layout::is_history(key) { Part::History } else { Part::Rows }).get(key)
     }
 
-    /// The rows from `start` (inclusive) to `end` (exclusive). `start` must be less than `end`.
-    pub(crate) fn range(
+    /// The existing rows from `start` (inclusive) to `end` (exclusive). `start` must be less than `end`.
+    fn range(
         &self,
         part: Part,
         start: &[u8],
         end: &[u8],
-    ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static {
-        // lsm-tree panics on longer bounds. No stored key lies between such a bound and its truncated form.
-        let start =
-            if start.len() > KEY_BYTES_MAX { Excluded(&start[..KEY_BYTES_MAX]) } else { Included(start) };
-        let end = if end.len() > KEY_BYTES_MAX { Included(&end[..KEY_BYTES_MAX]) } else { Excluded(end) };
+    ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + use<> {
+        self.opener(part)(start, end).filter_map(existing)
+    }
+
+    pub(crate) fn opener(&self, part: Part) -> OpenTables {
         let set = Arc::clone(&self.set);
-        // The rows may outlive the view, and must not have the last handles of its tables.
-        set.of(part).range((start, end)).inspect(move |_| {
-            let _held = &set;
+        Box::new(move |start, end| {
+            // The rows may outlive the view, and must not have the last handles of its tables.
+            let held = Arc::clone(&set);
+            Box::new(set.of(part).range(start, end).inspect(move |_| {
+                let _held = &held;
+            }))
         })
     }
 }

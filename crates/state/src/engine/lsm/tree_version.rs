@@ -4,30 +4,20 @@
 //! while it syncs a new one. Reading a version directly needs parts of lsm-tree that are public, but undocumented.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use lsm_tree::mvcc_stream::MvccStream;
 use lsm_tree::table::filter::standard_bloom::Builder as Filter;
-use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Table, Tree};
+use lsm_tree::{AbstractTree, AnyTree, SeqNo, Slice, Table};
 
-use super::loaded_table::Bounds;
 use super::table_cache::{Read, Slot, TableCache};
-use crate::engine::BoxedRows;
 use crate::engine::merge::{Merged, Source};
 use crate::error::EngineError;
 
-type Items = Box<dyn DoubleEndedIterator<Item = lsm_tree::Result<InternalValue>> + Send>;
-
-/// A range over more tables of one run probably ends early. It is read from the files, and counts for none of them.
-const RANGE_TABLES_MAX: usize = 2;
-
 pub(super) struct TreeVersion {
     /// Newest first. The tables of a run are sorted, and do not overlap.
-    runs: Vec<Vec<RunTable>>,
-    /// Returns the newest item of each key in a range, unless that is a tombstone. A closure holds the version, because
-    /// lsm-tree does not export its type.
-    range_in_files: Box<dyn Fn(Bounds<'_>) -> Items + Send + Sync>,
+    runs: Vec<Arc<[RunTable]>>,
 }
 
 struct RunTable {
@@ -64,27 +54,27 @@ impl RunTable {
         self.count(if item.is_some() { Read::Hit } else { Read::Miss });
         Ok(item.map(|item| (!item.is_tombstone()).then(|| Bytes::from_owner(item.value))))
     }
-}
 
-/// The tables of a run that may have keys within bounds.
-fn overlapping<'a>(run: &'a [RunTable], (start, end): Bounds<'_>) -> &'a [RunTable] {
-    let key = |bound| if let Bound::Included(key) | Bound::Excluded(key) = bound { Some(key) } else { None };
-    let run = &run[key(start).map_or(0, |start| run.partition_point(|table| table.last_key() < start))..];
-    &run[..key(end).map_or(run.len(), |end| run.partition_point(|table| table.first_key() <= end))]
+    /// The newest item of each key in a range, even if that is a tombstone.
+    fn range(&self, start: &Slice, end: &Slice) -> Source {
+        if let Some(slot) = self.loaded_slot().cloned() {
+            let numbers = slot.loaded().map_or(0..0, |loaded| loaded.numbers(start, end));
+            return Box::new(numbers.filter_map(move |number| Some(Ok(slot.loaded()?.row(number)))));
+        }
+        self.count(Read::Range);
+        Box::new(MvccStream::new(self.table.range(start.clone()..end.clone())).map(|item| {
+            let item = item.map_err(|error| EngineError::new("read a range", error))?;
+            let key = Bytes::copy_from_slice(&item.key.user_key);
+            Ok((key, (!item.is_tombstone()).then(|| Bytes::from_owner(item.value))))
+        }))
+    }
 }
 
 impl TreeVersion {
     /// The tables that are in `earlier`, too, keep their slots in the cache.
     pub(super) fn latest(tree: &AnyTree, cache: Option<&TableCache>, earlier: Option<&Self>) -> Self {
-        // Both must be the same version, and another thread may add one in between.
-        let (version, for_ranges) = loop {
-            let version = tree.current_version();
-            let for_ranges = tree.get_version_history_lock().latest_version();
-            if tree.current_version().id() == version.id() {
-                break (version, for_ranges);
-            }
-        };
-        let earlier = earlier.into_iter().flat_map(|earlier| earlier.runs.iter().flatten());
+        let version = tree.current_version();
+        let earlier = earlier.into_iter().flat_map(Self::run_tables);
         let slots: BTreeMap<_, _> =
             earlier.filter_map(|it| Some((it.table.id(), it.slot.as_ref()?))).collect();
         let with_slot = |table: &Table| {
@@ -93,22 +83,20 @@ impl TreeVersion {
             RunTable { table: table.clone(), slot }
         };
         let runs = version.iter_levels().flat_map(|level| level.iter());
-        let range_in_files = move |bounds: Bounds<'_>| -> Items {
-            Box::new(Tree::create_internal_range::<&[u8], _>(for_ranges.clone(), &bounds, SeqNo::MAX, None))
-        };
-        Self {
-            runs: runs.map(|run| run.iter().map(with_slot).collect()).collect(),
-            range_in_files: Box::new(range_in_files),
-        }
+        Self { runs: runs.map(|run| run.iter().map(with_slot).collect()).collect() }
+    }
+
+    fn run_tables(&self) -> impl Iterator<Item = &RunTable> {
+        self.runs.iter().flat_map(|run| run.iter())
     }
 
     pub(super) fn tables(&self) -> impl Iterator<Item = &Table> {
-        self.runs.iter().flatten().map(|it| &it.table)
+        self.run_tables().map(|it| &it.table)
     }
 
     #[cfg(test)]
     pub(super) fn loaded_tables(&self) -> usize {
-        self.runs.iter().flatten().filter_map(RunTable::loaded_slot).count()
+        self.run_tables().filter_map(RunTable::loaded_slot).count()
     }
 
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
@@ -120,34 +108,19 @@ impl TreeVersion {
         Ok(tables.find_map(|table| table.get(key, filter_hash).transpose()).transpose()?.flatten())
     }
 
-    pub(super) fn range(&self, bounds: Bounds<'_>) -> BoxedRows {
-        self.loaded_range(bounds).unwrap_or_else(|| {
-            Box::new((self.range_in_files)(bounds).map(|item| {
-                let item = item.map_err(|error| EngineError::new("read a range", error))?;
-                Ok((Bytes::copy_from_slice(&item.key.user_key), Bytes::from_owner(item.value)))
-            }))
-        })
-    }
-
-    /// `None`: a table with keys of the range is not loaded.
-    fn loaded_range(&self, bounds: Bounds<'_>) -> Option<BoxedRows> {
-        let mut tables = Vec::new();
-        for run in &self.runs {
-            tables.extend(Some(overlapping(run, bounds)).filter(|it| it.len() <= RANGE_TABLES_MAX)?);
-        }
-        let mut in_files = tables.iter().filter(|table| table.loaded_slot().is_none()).peekable();
-        if in_files.peek().is_some() {
-            in_files.for_each(|table| table.count(Read::Range));
-            return None;
-        }
-        let source = |table: &RunTable| -> Option<Source> {
-            let slot = Arc::clone(table.loaded_slot()?);
-            let numbers = Some(slot.loaded()?.numbers(bounds)).filter(|numbers| !numbers.is_empty())?;
-            Some(Box::new(numbers.filter_map(move |number| Some(Ok(slot.loaded()?.row(number))))))
+    /// The rows and tombstones from `start` (inclusive) to `end` (exclusive).
+    pub(super) fn range(&self, start: &[u8], end: &[u8]) -> Merged {
+        let bounds = (Slice::from(start), Slice::from(end));
+        let of_run = |run: &Arc<[RunTable]>| -> Option<Source> {
+            let first = run.partition_point(|table| table.last_key() < start);
+            let tables = first..run.partition_point(|table| table.first_key() < end);
+            if tables.is_empty() {
+                return None;
+            }
+            // Most ranges are left early, so a table is opened only when it is reached.
+            let (run, (start, end)) = (Arc::clone(run), bounds.clone());
+            Some(Box::new(tables.flat_map(move |nth| run[nth].range(&start, &end))))
         };
-        // Copies, since slices would keep whole tables in memory.
-        let copy =
-            |(key, value): (Bytes, Bytes)| (Bytes::copy_from_slice(&key), Bytes::copy_from_slice(&value));
-        Some(Box::new(Merged::new(tables.into_iter().filter_map(source)).map(move |row| row.map(copy))))
+        Merged::new(self.runs.iter().filter_map(of_run))
     }
 }
