@@ -50,7 +50,7 @@ use crate::memory::meter;
 use crate::refusal::{Refusal, WRONG_TYPE};
 use crate::source::Pairs;
 
-/// The limits of a small collection. Each change rewrites it as a whole.
+/// The limits of a small collection. Each change rewrites it, but a small one logs only the difference.
 const SMALL_LEN_MAX: usize = 128;
 const SMALL_BYTES_MAX: usize = 8 << 10;
 /// The lower limit for a hash with a long name or value, such as a job: its short fields change, and its data does not.

@@ -346,6 +346,7 @@ impl Draft {
         {
             let (value, bytes) = (self.source.read(unread), unread.bytes());
             *content = Content::Value(value, *elements);
+            self.slots[index].has_read_file = true;
             self.count_loaded(index, bytes);
         }
     }

@@ -134,6 +134,8 @@ pub(super) struct Slot {
     pub(super) now: Option<Box<Current>>,
     /// Whether the key is unchanged, and `now` must be read again.
     pub(super) is_unloaded: bool,
+    /// Whether a command has needed its value from a value file.
+    pub(super) has_read_file: bool,
     /// The size of what commands have added to the key since they last replaced it.
     pub(super) written_bytes: usize,
     /// Whether a command has replaced the key, so that later ones do not depend on `before`.

@@ -2,16 +2,34 @@
 
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
-use raftmap_state::{Expected, LEVEL_OF_TURNS, Operation, PackedTxn, Predecessor};
+use raftmap_state::{
+    Expected, KeyHead, LEVEL_OF_SPLICES, LEVEL_OF_TURNS, Operation, PackedTxn, Predecessor, PutEntry,
+};
 
 use super::Draft;
 use super::changes::{Changes, UNKNOWN_EXPIRY};
 use super::kept_ranks::DraftRanks;
 use super::revision::Revision;
+use super::slot::{Read, Slot};
 use super::tally::Effect;
 use super::tending::move_timer;
 use super::uncommitted::place_of;
 use crate::collection::Structure;
+use crate::source::Source;
+
+/// The value that a put replaces, if a condition guarantees it, and logging only the difference can save bytes. It is
+/// read again, so that no slot has to keep it.
+fn replaced_value(source: &dyn Source, database: usize, put: &PutEntry, slot: &Slot) -> Option<Bytes> {
+    let can_save = |bytes| PackedTxn::SPLICED_BYTES.contains(&bytes);
+    let is_known = slot.read >= Read::Value && slot.existed();
+    match (is_known && can_save(put.value.len())).then(|| source.head(database, &put.key))?? {
+        // A value that no command has needed is probably unrelated, and setting a key must work if it is damaged.
+        KeyHead { unread: Some(unread), .. } => {
+            (slot.has_read_file && can_save(unread.bytes())).then(|| source.read(&unread))
+        }
+        KeyHead { record, .. } => Some(record.value),
+    }
+}
 
 impl Draft {
     /// Whether its messages, which all belong in the default map, can be part of a transaction in another map.
@@ -39,8 +57,18 @@ impl Draft {
             Some(nth) => predecessors[nth].changes.revision.clone(),
             None => Revision::from(number),
         };
-        let mut add = |operation: Operation, read| {
-            txn.then_in_pieces(&operation);
+        // After a rename, a key may have another value than the one that was read.
+        let may_splice = self.source.level() >= LEVEL_OF_SPLICES && self.operations.is_empty();
+        let (source, database) = (&*self.source, self.database);
+        let mut add = |operation: Operation, slot: Option<&Slot>| {
+            if let (Operation::Put(put), Some(slot), true) = (&operation, slot, may_splice)
+                && let Some(previous) = replaced_value(source, database, put, slot)
+            {
+                txn.then_spliced(put, &previous);
+            } else {
+                txn.then_in_pieces(&operation);
+            }
+            let read = slot.map_or(LogIndex(0), |slot| slot.before.revision);
             changes.take_if(|changes| !changes.add(&operation, || revision(read)));
         };
         for (key, slot) in &mut self.slots {
@@ -56,11 +84,11 @@ impl Draft {
                 ranks.push((key, unchanged.map(revision), std::mem::take(of_set)));
             }
             slot.now = None;
-            self.operations.drain(..).for_each(|operation| add(operation, slot.before.revision));
+            self.operations.drain(..).for_each(|operation| add(operation, Some(slot)));
         }
         let messages =
             self.notifications.among(std::mem::take(&mut self.messages), self.database, has_changes);
-        timers.into_iter().for_each(|operation| add(operation, LogIndex(0)));
+        timers.into_iter().for_each(|operation| add(operation, None));
         if self.publishes_elsewhere() {
             messages.for_each(|message| txn.publish(&message));
         } else {

@@ -174,7 +174,7 @@ impl<'a> Overlapping<'a> {
         let serving = executed.serving.filter(|serving| !serving.is_empty());
         let names_all_keys = serving.is_none() && units.iter().all(|unit| unit.names_all_keys());
         let (has_changes, bytes) =
-            executed.txn.as_ref().map_or((false, 0), |txn| (txn.has_operations(), txn.bytes()));
+            executed.txn.as_ref().map_or((false, 0), |txn| (txn.has_operations(), txn.whole_bytes()));
         let revision = changes.revision.clone();
         runner.kept_ranks.keep(executed.ranks, &revision);
         self.outcomes.push_back(match executed.txn.zip(name.clone()) {

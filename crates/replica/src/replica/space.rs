@@ -2,9 +2,9 @@
 //! catches up.
 
 use raftmap_raft::live::{Body as MessageBody, Message};
-use raftmap_raft::{Entry, Input, LogIndex, NodeId};
+use raftmap_raft::{Entry, Input, LogIndex, NodeId, Payload};
 use raftmap_state::DiskSpace;
-use raftmap_state::live::Body;
+use raftmap_state::live::{Body, Command};
 
 use super::Replica;
 use crate::disks::room::Fit;
@@ -77,7 +77,7 @@ impl Replica {
             return true;
         }
         if self.room.is_below_floor() {
-            let (bytes, is_needed) = (append.entries.iter().map(Entry::size_bytes).sum(), self.is_needed());
+            let (bytes, is_needed) = (append.entries.iter().map(stored_bytes).sum(), self.is_needed());
             return self.room.takes(bytes, is_needed);
         }
         // Without a state, the log cannot be compacted. It must leave room for the snapshot.
@@ -123,5 +123,14 @@ impl Replica {
     pub(super) fn state_dropped(&mut self) {
         self.room.size = StateSize::default();
         self.copying.made_room();
+    }
+}
+
+/// About the disk space for an entry. A splice stores far more than it logs.
+fn stored_bytes(entry: &Entry) -> usize {
+    let Payload::Command(command) = &entry.payload else { return entry.size_bytes() };
+    match Command::decode(command.clone()).map(|decoded| decoded.command.body) {
+        Ok(Body::Commit(commit)) => entry.size_bytes() + commit.spliced_bytes(),
+        _ => entry.size_bytes(),
     }
 }

@@ -5,7 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use super::operation::{
     decode_condition, decode_expected, decode_operation, put_condition, put_expected, put_operation,
 };
-use super::{DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, put_bytes, put_list, put_varint};
+use super::{DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, Splice, put_bytes, put_list, put_varint};
 use crate::model::command::{Blocks, Commit, Part, Predecessor, StageId, WriteId};
 use crate::model::map_name::MapName;
 use crate::model::map_txn::MapTxn;
@@ -17,6 +17,7 @@ const WRITE: u8 = 3;
 const BEFORE: u8 = 4;
 const MESSAGES: u8 = 5;
 const MAPS: u8 = 6;
+const SPLICES: u8 = 7;
 
 const GROWS: u8 = FLAG_0;
 const STARTS_BLOCK: u8 = FLAG_1;
@@ -36,6 +37,8 @@ pub(crate) enum Block {
     Messages(Vec<PublishEntry>),
     /// A transaction over several maps. It is the only block.
     Maps(Vec<MapTxn>),
+    /// They come before all operations. Needs [`crate::LEVEL_OF_SPLICES`].
+    Splices(Vec<Splice>),
 }
 
 impl Block {
@@ -87,6 +90,11 @@ impl Block {
                 })?;
                 decoder.end("maps").map(|()| Self::Maps(parts))
             }
+            SPLICES => {
+                let splices =
+                    std::iter::from_fn(|| (!decoder.is_empty()).then(|| Splice::decode(&mut decoder)));
+                splices.collect::<Result<_, _>>().map(Self::Splices)
+            }
             value => Err(DecodeError::Unknown { what: "block", value }),
         }
     }
@@ -103,7 +111,7 @@ fn decode_conditions(mut decoder: Decoder) -> Result<Vec<Condition>, DecodeError
     Ok(conditions)
 }
 
-/// A block under construction, of conditions, operations or messages.
+/// A block under construction, of conditions, splices, operations or messages.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct OpenBlock {
     pub(crate) bytes: BytesMut,
@@ -134,6 +142,11 @@ impl OpenBlock {
         self.count(OPERATIONS);
         self.bytes.reserve(operation.content_bytes() + 32);
         put_operation(&mut self.bytes, operation);
+    }
+
+    pub(crate) fn add_splice(&mut self, splice: &Splice) {
+        self.count(SPLICES);
+        splice.encode(&mut self.bytes);
     }
 
     pub(crate) fn add_message(&mut self, PublishEntry { key, value }: &PublishEntry) {

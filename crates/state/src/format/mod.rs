@@ -14,6 +14,7 @@ pub(crate) mod layout;
 mod operation;
 pub mod redis;
 mod row;
+mod splice;
 mod stage;
 pub(crate) mod table;
 mod turn;
@@ -31,6 +32,7 @@ pub(crate) use row::{
     decode_membership, decode_record, decode_scanned, encode_element_id_count, encode_member,
     encode_member_address, encode_membership, encode_record, encode_scanned,
 };
+pub(crate) use splice::{Piece, SPLICED_BYTES_MAX, Splice};
 pub(crate) use stage::StageRow;
 
 use bytes::{BufMut, Bytes};

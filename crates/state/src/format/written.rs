@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::Block;
+use super::{Block, Splice};
 use crate::model::command::{Blocks, Body, Commit, Write};
 use crate::model::map_name::MapName;
 use crate::model::map_txn::MapTxn;
@@ -79,13 +79,24 @@ impl Commit {
         Some(parts)
     }
 
-    /// Its operations, if it is a transaction that has them itself.
+    /// The size of the values that its own splices store.
+    pub fn spliced_bytes(&self) -> usize {
+        let Blocks::Inline(blocks) = &self.blocks else { return 0 };
+        let of_block = |block: &Bytes| match Block::decode(block.clone()) {
+            Ok(Block::Splices(splices)) => splices.iter().map(Splice::value_bytes).sum(),
+            _ => 0,
+        };
+        blocks.iter().map(of_block).sum()
+    }
+
+    /// Its operations, if it is a transaction that has them itself. A put that depends on the previous value has none here.
     pub fn operations(&self) -> Option<Vec<Operation>> {
         let Blocks::Inline(blocks) = &self.blocks else { return None };
         let mut operations = Vec::new();
         for block in blocks {
             match Block::decode(block.clone()).ok()? {
                 Block::Operations(more) => operations.extend(more),
+                Block::Splices(more) => operations.extend(more.iter().map(|it| it.put_of(Bytes::new()))),
                 Block::Conditions(_) | Block::Before(_) | Block::Messages(_) => {}
                 Block::Write(_) | Block::Maps(_) => return None,
             }

@@ -16,6 +16,7 @@
 //! - Rows are not built while the parts arrive, because only the commit decides their revision, expiry times and IDs of
 //!   elements. Each operation would need a second implementation that agrees with the first in every bit.
 
+mod difference;
 mod lookahead;
 mod packed;
 mod stages;

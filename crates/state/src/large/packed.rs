@@ -1,14 +1,19 @@
 //! Turns writes into blocks, and blocks into commands.
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::format::{Block, OpenBlock};
+use super::difference;
+use crate::format::{Block, OpenBlock, SPLICED_BYTES_MAX, Splice};
 use crate::model::command::{Blocks, Body, Command, Commit, Part, Predecessor, StageId, Write, WriteId};
 use crate::model::map_name::MapName;
 use crate::model::map_txn::MapTxn;
-use crate::model::request::{Condition, ElementsEntry, Expected, Operation, PublishEntry, SessionTag, Txn};
+use crate::model::request::{
+    Condition, ElementsEntry, Expected, Operation, PublishEntry, PutEntry, SessionTag, Txn,
+};
 use crate::model::turn::{Turn, Unwritten};
 use crate::validate::{InvalidRequest, check_possible_condition, check_possible_operation};
 
@@ -22,11 +27,18 @@ const UNUSED_BYTES_MAX: usize = 32 << 10;
 const INLINE_BYTES_MAX: usize = 1 << 20;
 const INLINE_ITEMS_MAX: usize = 10_000;
 
+/// The limit for the values of a transaction's splices, which its size does not show. Further ones are logged whole.
+const SPLICED_TOTAL_BYTES_MAX: usize = 4 << 20;
+
 /// A transaction of any size, which is encoded while it is built. Its operations return no results,
 /// unless its [commit](Commit::answer_bytes_max) asks for them.
 #[derive(Clone, Debug, Default)]
 pub struct PackedTxn {
     conditions: BlockList,
+    splices: BlockList,
+    /// The puts that the splices stand for, and the size of their values.
+    spliced: Vec<Operation>,
+    spliced_bytes: usize,
     operations: BlockList,
     messages: BlockList,
     predecessors: Vec<Predecessor>,
@@ -68,6 +80,9 @@ impl BlockList {
 }
 
 impl PackedTxn {
+    /// The sizes of values for which [`Self::then_spliced`] can save bytes.
+    pub const SPLICED_BYTES: RangeInclusive<usize> = 256..=SPLICED_BYTES_MAX;
+
     /// Adds a condition. All conditions are checked before the first operation.
     pub fn when(&mut self, condition: &Condition) {
         if let Err(invalid) = check_possible_condition(condition) {
@@ -124,6 +139,24 @@ impl PackedTxn {
         self.operations.block_for(operation.content_bytes()).add_operation(operation);
     }
 
+    /// Like [`Self::then`] for a put, but encodes only the difference to the key's `previous` value, if that is small. A
+    /// condition must guarantee that value, and no earlier operation may change the key. Needs
+    /// [`crate::LEVEL_OF_SPLICES`].
+    pub fn then_spliced(&mut self, put: &PutEntry, previous: &[u8]) {
+        let (PutEntry { key, value, ttl_ms }, operation) = (put, Operation::Put(put.clone()));
+        let fits = [previous, value].iter().all(|value| Self::SPLICED_BYTES.contains(&value.len()))
+            && self.spliced_bytes < SPLICED_TOTAL_BYTES_MAX
+            && check_possible_operation(&operation).is_ok();
+        let Some(pieces) = fits.then(|| difference::pieces(previous, value)).flatten() else {
+            return self.then(&operation);
+        };
+        let splice = Splice { key: key.clone(), pieces, ttl_ms: *ttl_ms };
+        self.splices.block_for(key.len() + value.len() / 4).add_splice(&splice);
+        (self.grows, self.is_renewal) = (true, false);
+        self.spliced_bytes += value.len();
+        self.spliced.push(operation);
+    }
+
     /// Like [`Self::then`], but many changes of elements become several operations. A server holds several copies of the
     /// block that it applies.
     #[doc(hidden)]
@@ -143,6 +176,7 @@ impl PackedTxn {
     /// Lets further items start new blocks, so that tests get several with few keys.
     pub fn end_blocks(&mut self) {
         self.conditions.end_block();
+        self.splices.end_block();
         self.operations.end_block();
         self.messages.end_block();
     }
@@ -154,11 +188,11 @@ impl PackedTxn {
 
     /// Whether it can change anything.
     pub fn has_operations(&self) -> bool {
-        self.operations.items + self.messages.items > 0
+        self.splices.items + self.operations.items + self.messages.items > 0
     }
 
-    fn lists(&self) -> [&BlockList; 3] {
-        [&self.conditions, &self.operations, &self.messages]
+    fn lists(&self) -> [&BlockList; 4] {
+        [&self.conditions, &self.splices, &self.operations, &self.messages]
     }
 
     /// The size of its encoding in the log.
@@ -166,6 +200,11 @@ impl PackedTxn {
         let lists = self.lists().map(|list| list.full_bytes + list.open.bytes.len());
         let keys = self.predecessors.iter().flat_map(|predecessor| &predecessor.keys);
         lists.into_iter().chain(keys.map(|key| key.len() + 2)).sum()
+    }
+
+    /// Like [`Self::bytes`], plus the whole values of its splices.
+    pub fn whole_bytes(&self) -> usize {
+        self.bytes() + self.spliced_bytes
     }
 
     /// Whether it would delay other writes as one log entry.
@@ -178,11 +217,12 @@ impl PackedTxn {
     pub fn unpack(&self) -> Txn {
         assert!(self.predecessors.is_empty(), "an ordinary transaction has no predecessors");
         assert!(self.unwritten.is_none() && self.turn.is_none(), "an ordinary transaction needs no leader");
-        let mut txn = Txn::default();
+        let mut txn = Txn { then: self.spliced.clone(), ..Txn::default() };
         for block in self.clone().into_blocks() {
             match Block::decode(block) {
                 Ok(Block::Conditions(conditions)) => txn.conditions.extend(conditions),
                 Ok(Block::Operations(operations)) => txn.then.extend(operations),
+                Ok(Block::Splices(_)) => {}
                 _ => unreachable!("an ordinary transaction has only conditions and operations"),
             }
         }
@@ -193,6 +233,7 @@ impl PackedTxn {
         self.end_blocks();
         let mut blocks = self.conditions.full;
         blocks.extend(self.before_ms.map(Block::encode_before));
+        blocks.append(&mut self.splices.full);
         blocks.append(&mut self.operations.full);
         blocks.append(&mut self.messages.full);
         blocks

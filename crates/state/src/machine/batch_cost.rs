@@ -9,7 +9,7 @@ use super::sessions::Sessions;
 use crate::engine::maps::Maps;
 use crate::engine::{Engine, Snapshot};
 use crate::format::versioned::key as versioned_key;
-use crate::format::{Block, MapRow, table};
+use crate::format::{Block, MapRow, Splice, table};
 use crate::model::command::{Blocks, Body, Command, Commit};
 use crate::model::map_name::MapId;
 use crate::model::map_txn::MapTxn;
@@ -97,6 +97,7 @@ impl<E: Engine> BatchCost<'_, E> {
                 Ok(Block::Conditions(all)) => all.iter().all(|condition| self.add_condition(map, condition)),
                 Ok(Block::Maps(parts)) => parts.iter().all(|part| self.add_map_txn(part)),
                 Ok(Block::Operations(all)) => all.iter().all(|operation| self.add_operation(map, operation)),
+                Ok(Block::Splices(all)) => all.iter().all(|splice| self.add_splice(map, splice)),
                 Ok(Block::Before(_)) => true,
                 Ok(Block::Messages(all)) => {
                     all.iter().all(|it| self.add_bytes(it.key.len() + it.value.len()))
@@ -180,6 +181,12 @@ impl<E: Engine> BatchCost<'_, E> {
         self.largest_bytes = self.largest_bytes.max(entry.value.len());
         let reads = returns_previous || self.puts_read;
         self.add_bytes(entry.value.len()) && (!reads || self.add_read(map, &entry.key))
+    }
+
+    fn add_splice(&mut self, map: MapId, splice: &Splice) -> bool {
+        self.expires_after(splice.ttl_ms);
+        self.largest_bytes = self.largest_bytes.max(splice.value_bytes());
+        self.add_bytes(splice.value_bytes()) && self.add_read(map, &splice.key)
     }
 
     fn expires_after(&mut self, ttl_ms: Option<NonZeroU64>) {

@@ -59,6 +59,9 @@ impl Remaining {
             Block::Messages(messages) => {
                 messages.iter().try_for_each(|it| check_possible_operation(&Operation::Publish(it.clone())))
             }
+            Block::Splices(splices) => {
+                splices.iter().try_for_each(|it| check_possible_operation(&it.put_of(Bytes::new())))
+            }
             Block::Maps(parts) => check_possible_map_txns(parts),
             Block::Write(_) | Block::Before(_) => Ok(()),
         };
@@ -145,7 +148,7 @@ impl<E: Engine> StateMachine<E> {
             return self.change_map(step, map, tag, |_, _| Ok(Ok(Answer::Txn(failed))));
         };
         let mut of_predecessors = (!conditions.is_empty()).then_some(Block::Conditions(conditions));
-        let (mut has_elements, mut has_reserved) = (false, false);
+        let (mut has_elements, mut has_operations, mut has_reserved) = (false, false, false);
         let changes_before = step.overlay.entry_changes();
         let result = self.change_map(step, map, tag, |map, lookahead| {
             let id = map.id;
@@ -154,12 +157,13 @@ impl<E: Engine> StateMachine<E> {
                     return Ok(Some((conditions, None)));
                 }
                 let changes = overlay.entry_changes() - changes_before;
-                if changes > 0 && !std::mem::replace(&mut has_reserved, true) {
+                if has_operations && changes > 0 && !std::mem::replace(&mut has_reserved, true) {
                     // Generously: unused room takes little memory, but growing copies all rows.
                     overlay.reserve(changes.saturating_mul(2 * remaining.parts()).min(RESERVED_ROWS_MAX));
                 }
                 let next = if first.is_some() { first.take() } else { remaining.next(overlay, index)? };
                 if let Some((Block::Operations(operations), _)) = &next {
+                    has_operations = true;
                     has_elements |=
                         operations.iter().any(|operation| matches!(operation, Operation::Elements(_)));
                 }

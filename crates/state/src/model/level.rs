@@ -27,6 +27,7 @@
 //! | 18 | a random identity of the cluster |
 //! | 19 | turns; conditions on absent keys and on ranges; messages of the default map in any transaction |
 //! | 20 | transactions over several maps |
+//! | 21 | puts that log only their difference to the previous value |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -113,5 +114,9 @@ pub const LEVEL_OF_TURNS: u8 = 19;
 #[doc(hidden)]
 pub const LEVEL_OF_MAP_TXNS: u8 = 20;
 
+/// The lowest level with [spliced puts](crate::PackedTxn::then_spliced).
+#[doc(hidden)]
+pub const LEVEL_OF_SPLICES: u8 = 21;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 20;
+pub const LEVEL: u8 = 21;

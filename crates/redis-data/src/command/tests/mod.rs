@@ -1,6 +1,7 @@
 //! Runs commands on a real state machine in memory, without a cluster.
 
 mod bits;
+mod costs;
 mod counting;
 mod dumps;
 mod kept_ranks;
@@ -18,8 +19,8 @@ use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
 use raftmap_state::live::{Body, Command};
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::{
-    ElementsId, KeyHead, LEVEL, LEVEL_OF_ELEMENTS, MapName, MemoryEngine, Operation, PutEntry, StateMachine,
-    Txn, UnreadValue, Write, WriteId, WriteRequest,
+    ElementsId, KeyHead, LEVEL, LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES, MapName, MemoryEngine, Operation,
+    PackedTxn, PutEntry, StateMachine, Txn, UnreadValue, Write, WriteId, WriteRequest,
 };
 
 use super::find;
@@ -87,6 +88,14 @@ impl Database {
         self.apply(Body::Write(write)).into_txn().succeeded
     }
 
+    /// Like [`Self::commit`], in the form that the port uses at this level.
+    fn commit_packed(&mut self, txn: PackedTxn) -> bool {
+        if self.0.level() < LEVEL_OF_LARGE_WRITES {
+            return self.commit(txn.unpack());
+        }
+        self.apply(Body::Commit(Box::new(txn.into_commit(MapName::default()).unwrap()))).into_txn().succeeded
+    }
+
     fn source(&self) -> Arc<dyn Source> {
         Arc::new(ViewSource::new(Box::new(self.0.reader().open_element_view().unwrap())))
     }
@@ -113,7 +122,7 @@ impl Database {
     fn run_all<S: AsRef<str>>(&mut self, lines: &[S]) -> Vec<String> {
         let mut draft = self.draft();
         let replies = lines.iter().map(|line| run_on(&mut draft, line.as_ref())).collect();
-        assert!(draft.take_transaction().is_none_or(|txn| self.commit(txn)));
+        assert!(draft.pack().0.is_none_or(|txn| self.commit_packed(txn)));
         replies
     }
 

@@ -4,7 +4,7 @@
 use super::{AnswerSize, MapStep, WriteError};
 use crate::engine::Engine;
 use crate::error::StateError;
-use crate::format::Block;
+use crate::format::{Block, SPLICED_BYTES_MAX, Splice, table};
 use crate::large::EarlierRows;
 use crate::limits::ANSWER_BASE_BYTES;
 use crate::model::answer::{Answer, OperationResult, Refusal, TxnAnswer};
@@ -111,14 +111,13 @@ impl<E: Engine> MapStep<'_, '_, E> {
             Block::Operations(operations) => {
                 for operation in operations {
                     self.earlier_row.set(row_of(operation.key()));
-                    // A draft sends the sum of its commands' changes, which may leave the row as it is.
-                    if results.size.is_none()
-                        && !matches!(operation, Operation::Get(_) | Operation::Publish(_))
-                    {
-                        self.tracker.note(self.name, operation.key(), self.index);
-                    }
-                    let result = self.operate(operation, results.count)?;
-                    results.add(result)?;
+                    self.write_operation(operation, results)?;
+                }
+            }
+            Block::Splices(splices) => {
+                for splice in &splices {
+                    let Some(put) = self.spliced(splice)? else { return Ok(false) };
+                    self.write_operation(put, results)?;
                 }
             }
             Block::Before(deadline_ms) => return Ok(self.expiry.reached_ms() < deadline_ms),
@@ -130,5 +129,21 @@ impl<E: Engine> MapStep<'_, '_, E> {
             }
         }
         Ok(true)
+    }
+
+    fn write_operation(&mut self, operation: Operation, results: &mut Results) -> Result<(), WriteError> {
+        // A draft sends the sum of its commands' changes, which may leave the row as it is.
+        if results.size.is_none() && !matches!(operation, Operation::Get(_) | Operation::Publish(_)) {
+            self.tracker.note(self.name, operation.key(), self.index);
+        }
+        let result = self.operate(operation, results.count)?;
+        results.add(result)
+    }
+
+    /// The put that a splice stands for. `None`: the key has no value that it fits.
+    fn spliced(&self, splice: &Splice) -> Result<Option<Operation>, StateError> {
+        let head = self.live_head(&table::map_key(self.id, &splice.key))?;
+        let Some(head) = head.filter(|head| head.value_bytes() <= SPLICED_BYTES_MAX) else { return Ok(None) };
+        Ok(splice.onto(&self.overlay.row_of(head)?.value))
     }
 }
