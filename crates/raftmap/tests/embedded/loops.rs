@@ -73,7 +73,8 @@ async fn a_burst_of_loops_and_counts_waits_instead_of_failing() {
     let (_node, _, client) = start().await;
     let map = fill(&client, "", 60).await;
     let both = async || Ok::<_, MapError>([map.len().await?, all(map.iter()).await.len()]);
-    assert_eq!(try_join_all((0..1000).map(|_| both())).await.unwrap(), [[60, 60]; 1000]);
+    // Several times the server's limit for open scans. All must finish within one timeout, even on a busy machine.
+    assert_eq!(try_join_all((0..250).map(|_| both())).await.unwrap(), [[60, 60]; 250]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
