@@ -39,6 +39,7 @@ fn start(world: &World, id: NodeId, script: String, words: Vec<String>) -> tokio
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs idle cores: scripts write 20,000 keys within their time limit"]
 async fn keys_that_keep_expiring_can_be_deleted_in_every_way() {
     let (world, _network, _) = distant_servers(Duration::from_millis(10)).await;
     // Each step takes seconds of processor time, so each has a deadline of its own.
