@@ -237,6 +237,8 @@ fn a_playbook_starts_members_with_its_own_ca_and_renews_their_expired_certificat
     at(&members[0], "sh issue m0 1").text();
     kill(&mut members[0]);
     start_unit(&mut members[0]);
+    // It has then read its certificate. It would not start with a new key beside the old certificate.
+    members[0].wait_for_log("memory limit");
     at(&members[0], "for name in m0 m1 m2 admin; do sh issue $name 1; done").text();
     for member in &members {
         wait_until("the member has all keys", || as_admin(member, ALL_KEYS).out == keys.as_bytes());
