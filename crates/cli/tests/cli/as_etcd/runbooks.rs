@@ -232,7 +232,9 @@ fn a_playbook_starts_members_with_its_own_ca_and_renews_their_expired_certificat
     // These expire after their first second.
     at(&members[0], "for name in m0 m1 m2; do sh issue $name 0; done").text();
     let briefly = "ETCDCTL_DIAL_TIMEOUT=1s ETCDCTL_COMMAND_TIMEOUT=1s etcdctl get key-1";
-    wait_until("clients reject the member", || as_admin(&members[0], briefly).err.contains("expired"));
+    members[0].wait_for_log("a certificate has expired");
+    // etcdctl 3.4 does not name the cause.
+    wait_until("clients reject the member", || as_admin(&members[0], briefly).out.is_empty());
     // The first attempt reaches one member, which is then killed.
     at(&members[0], "sh issue m0 1").text();
     kill(&mut members[0]);
