@@ -207,8 +207,8 @@ class Etcd(Store):
             *(self.program, "--name", f"n{n}", "--data-dir", f"data/{n}", "--initial-cluster", members),
             *("--listen-client-urls", client, "--advertise-client-urls", client),
             *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
-            # The timeout of raftmap. The default of etcd would double its pause after a failure.
-            *("--election-timeout", 500, "--heartbeat-interval", 100),
+            # raftmap's timeout of 500 ms: etcd counts heartbeat intervals, and the first one may be nearly over.
+            *("--election-timeout", 525, "--heartbeat-interval", 25),
             # Otherwise it logs each request that takes over 100 ms.
             *("--quota-backend-bytes", 8 << 30, "--log-level", "error"),
         ]

@@ -9,8 +9,8 @@ use crate::terms::TermRun;
 #[derive(Clone, Debug)]
 pub struct Config {
     pub id: NodeId,
-    /// A follower starts an election if it hears from no leader for one to two of these intervals, at random. A
-    /// leader steps down if it hears from no quorum for one interval.
+    /// A follower starts an election if it hears from no leader for one to two of these intervals, depending on its
+    /// rank. A leader steps down if it hears from no quorum for one interval.
     pub election_ticks: u32,
     /// The interval between heartbeats; a fraction of `election_ticks`.
     pub heartbeat_ticks: u32,
@@ -46,7 +46,7 @@ pub struct Config {
 }
 
 impl Config {
-    /// Defaults. With ticks of 10 ms, the election timeout is 0.5 to 1 s and the heartbeat interval is 100 ms; the
+    /// Defaults. With ticks of 10 ms, the election timeout is 0.5 s and the heartbeat interval is 100 ms; the
     /// server sets its own times.
     pub fn new(id: NodeId, seed: u64) -> Self {
         const MIB: usize = 1024 * 1024;

@@ -220,6 +220,13 @@ impl Core {
         base + self.rng.u32(0..base.max(1))
     }
 
+    /// The timeout of a follower whose leader has ranked it. Ranks prevent split votes as random timeouts do, and the first
+    /// one need not wait longer. It waits one more tick, so that the others have noticed the silence, too.
+    pub(crate) fn ranked_timeout(&self, rank: u32) -> u32 {
+        let Config { election_ticks, heartbeat_ticks, .. } = self.config;
+        election_ticks + rank.saturating_mul(heartbeat_ticks).saturating_add(1).min(election_ticks)
+    }
+
     /// The first timeout after a start: random, between one and two heartbeat intervals, so that an existing leader
     /// can send a heartbeat first. It may be short because pre-votes do not disturb a leader.
     pub(crate) fn random_first_timeout(&mut self) -> u32 {

@@ -286,6 +286,7 @@ impl Follower {
     fn heartbeat(&mut self, core: &mut Core, from: NodeId, heartbeat: Heartbeat) {
         let Heartbeat { commit, round, repair, rank } = heartbeat;
         self.rank = rank;
+        self.timeout = core.ranked_timeout(rank);
         let has_committed = core.log.matches(commit);
         if has_committed {
             core.commit_to(commit.index);

@@ -139,6 +139,7 @@ scripts! {
     half_of_an_even_cluster_does_not_commit,
     heartbeat_finds_an_unnoticed_loss,
     heartbeats_do_not_wait_for_disks,
+    hung_leader_is_replaced_after_one_timeout,
     isolated_leader_serves_no_reads,
     joint_configuration_is_left_by_the_next_leader,
     late_pre_vote_does_not_count,

@@ -80,7 +80,7 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
-    /// The default settings: ticks of 10 ms, heartbeats every 150 ms, elections after 0.5 to 1 s. Caches
+    /// The default settings: ticks of 10 ms, heartbeats every 150 ms, elections after 0.5 s. Caches
     /// are smaller if the machine or the container has less than 2 GiB of memory.
     pub fn new(data_dir: impl Into<PathBuf>, peer_listen: SocketAddr, tls: Option<TlsFiles>) -> Self {
         Self {

@@ -185,8 +185,8 @@ impl LimitArgs {
 pub(super) struct TimingArgs {
     /// Election timeout, in milliseconds (at least twice heartbeat-ms); use the same value on all servers
     ///
-    /// A follower starts an election if it does not hear from the leader for a random time between one and
-    /// two election timeouts.
+    /// If the leader stops responding, the follower with the most complete log starts an election after this time. The
+    /// others follow at intervals of heartbeat-ms.
     #[arg(long, value_name = "MS", default_value_t = 500)]
     pub(super) election_timeout_ms: u64,
 
