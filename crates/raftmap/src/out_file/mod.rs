@@ -13,6 +13,10 @@ use rustix::io::Errno;
 
 use self::target::{Target, folder_of};
 
+/// A regular file is synced after so many bytes. A server may have its log on the same disk, and would wait for all that
+/// one sync writes.
+const UNSYNCED_BYTES_MAX: usize = 1 << 20;
+
 /// The output of a command. All commands with an output file use this.
 ///
 /// A regular file is written as FILE.partial, and renamed at the end. If this is dropped before, the partial file is
@@ -35,6 +39,7 @@ struct Partial {
     partial: PathBuf,
     force: bool,
     file: BufWriter<LockedFile>,
+    unsynced_bytes: usize,
     placed: bool,
 }
 
@@ -119,9 +124,7 @@ impl OutFile {
     /// Fails if they cannot be written.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), OutFileError> {
         match &mut self.0 {
-            Kind::Regular(Partial { partial, file, .. }) => {
-                file.write_all(bytes).map_err(failed("write", partial))
-            }
+            Kind::Regular(file) => file.write(bytes),
             Kind::Stream { path, file } => file.write_all(bytes).map_err(failed("write to", path)),
         }
     }
@@ -203,10 +206,24 @@ impl Partial {
             file.set_permissions(Permissions::from_mode(0o600)).map_err(failed("protect", &partial))?;
         }
         file.set_len(0).map_err(failed("write", &partial))?;
-        Ok(Self { path: path.to_owned(), partial, force, file: BufWriter::new(file), placed: false })
+        Ok(Self {
+            path: path.to_owned(),
+            partial,
+            force,
+            file: BufWriter::new(file),
+            unsynced_bytes: 0,
+            placed: false,
+        })
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> Result<(), OutFileError> {
+        self.file.write_all(bytes).map_err(failed("write", &self.partial))?;
+        self.unsynced_bytes += bytes.len();
+        if self.unsynced_bytes >= UNSYNCED_BYTES_MAX { self.sync() } else { Ok(()) }
     }
 
     fn sync(&mut self) -> Result<(), OutFileError> {
+        self.unsynced_bytes = 0;
         let synced = self.file.flush().and_then(|()| self.file.get_ref().sync_all());
         synced.map_err(failed("sync", &self.partial))
     }

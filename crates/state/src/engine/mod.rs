@@ -45,6 +45,10 @@ pub use self::values::{awaiting_repairs, without_waiting};
 use crate::error::engine::EngineError;
 use crate::model::address::Address;
 
+/// A thread that writes in the background syncs after so many bytes. Otherwise it would fill the disk's queue, and the next
+/// write of the log would wait for all of that. A volume of 125 MB/s takes 8 ms for this.
+const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
+
 /// A row that a batch sets (`Some`) or removes (`None`).
 pub type RowChange = (Bytes, Option<Bytes>);
 

@@ -470,7 +470,7 @@ impl TableWriter for Ingestion<'_> {
                 none.insert((self.tree.ingestion().map_err(failed)?, write_behind))
             }
         };
-        write_behind.add(key.len() + value.map_or(0, <[u8]>::len));
+        write_behind.add(key.len() + value.map_or(0, <[u8]>::len)).map_err(|error| failed(error.into()))?;
         match value {
             Some(value) => rows.write(key, value).map_err(failed),
             None => rows.write_tombstone(key).map_err(failed),

@@ -1,4 +1,4 @@
-//! Starts to write tables to the disk while they grow.
+//! Writes tables to the disk while they grow, and no faster than the disk takes them.
 //!
 //! lsm-tree syncs a table when it is finished, which can be 64 MiB at once. The next sync of the log has to wait for
 //! all of it. This can take 0.2 s, and client writes wait with it. Written in pieces, a table takes the same time in
@@ -13,6 +13,8 @@ use std::{fs, io};
 use lsm_tree::compaction::filter::Context;
 use lsm_tree::compaction::{CompactionFilter, Factory, ItemAccessor, Verdict};
 use raftmap_os::files::start_writing;
+
+use crate::engine::UNSYNCED_BYTES_MAX;
 
 /// The subdirectory of a tree that has its tables. They are named by ascending numbers.
 const TABLES: &str = "tables";
@@ -49,16 +51,20 @@ impl WriteBehind {
         Self { tables, added: 0, newest: newest.unwrap_or(0), growing: VecDeque::new() }
     }
 
-    /// Must be called for each row. Errors are ignored here: they occur again when the table is synced, and are
-    /// reported then.
-    pub(super) fn add(&mut self, row_bytes: usize) {
+    /// Must be called for each row.
+    pub(super) fn add(&mut self, row_bytes: usize) -> io::Result<()> {
         self.added += row_bytes;
         if self.added >= PIECE_BYTES {
             self.added = 0;
             for (file, piece) in self.pieces() {
-                start_writing(&file, piece);
+                if piece.start / UNSYNCED_BYTES_MAX < piece.end / UNSYNCED_BYTES_MAX {
+                    file.sync_data()?;
+                } else {
+                    start_writing(&file, piece);
+                }
             }
         }
+        Ok(())
     }
 
     /// The parts of the tables that were added since the last call.
@@ -95,7 +101,7 @@ impl Factory for MergeWriteBehind {
 
 impl CompactionFilter for WriteBehind {
     fn filter_item(&mut self, row: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
-        self.add(row.key().len() + row.value()?.len());
+        self.add(row.key().len() + row.value()?.len())?;
         Ok(Verdict::Keep)
     }
 }

@@ -37,13 +37,12 @@ pub(super) use self::memory_folder::{MemoryFolder, Power};
 pub use self::misses::without_waiting;
 pub(super) use self::real_folder::RealFolder;
 pub(super) use self::record::record_bytes;
+use super::UNSYNCED_BYTES_MAX;
 use crate::error::engine::{Cause, EngineError};
 use crate::model::address::Address;
 
 /// New records are written when they take this much memory, in bytes.
 const UNWRITTEN_BYTES_MAX: u64 = 512 << 10;
-/// A file stays open until its last sync, so a long flush syncs when there are more than this many.
-const UNSYNCED_FILES_MAX: usize = 8;
 
 /// Files, each with whether it is complete.
 type Unsynced = Vec<(Arc<ValueFile>, bool)>;
@@ -191,8 +190,10 @@ impl Values {
 
     /// Like [`Self::write_if_full`], for the thread that [syncs](Self::sync).
     pub(super) fn sync_if_full(&self) -> Result<(), EngineError> {
-        let has_many_files = self.state().unsynced.len() > UNSYNCED_FILES_MAX;
-        if has_many_files { self.sync().map(drop) } else { self.write_if_full() }
+        let state = self.state();
+        let is_due = state.end - state.synced_end >= UNSYNCED_BYTES_MAX;
+        drop(state);
+        if is_due { self.sync().map(drop) } else { self.write_if_full() }
     }
 
     /// Writes all records so far. Returns their end, and the files to sync.
@@ -303,12 +304,13 @@ mod tests {
     }
 
     #[test]
-    fn a_long_flush_keeps_few_files_open() {
-        let values = Values::open(Arc::new(MemoryFolder::new(Power::lasting(u64::MAX))), 0, 1).unwrap();
-        for _ in 0..3 * UNSYNCED_FILES_MAX {
-            values.append(b"a file of its own");
+    fn a_long_flush_leaves_little_unsynced() {
+        let values = Values::open(Arc::new(MemoryFolder::new(Power::lasting(u64::MAX))), 0, 1 << 20).unwrap();
+        for _ in 0..100 {
+            values.append(&vec![0; 100 << 10]);
             values.sync_if_full().unwrap();
-            assert!(values.state().unsynced.len() <= UNSYNCED_FILES_MAX);
+            let state = values.state();
+            assert!(state.end - state.synced_end < UNSYNCED_BYTES_MAX && state.unsynced.len() <= 3);
         }
     }
 }

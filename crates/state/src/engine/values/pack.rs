@@ -7,6 +7,7 @@ use super::file::ValueFile;
 use super::file_set::FileSet;
 use super::index::Index;
 use super::name::Name;
+use crate::engine::UNSYNCED_BYTES_MAX;
 use crate::error::EngineError;
 use crate::model::address::Address;
 
@@ -44,6 +45,7 @@ fn copy(files: &FileSet, records: &[Address]) -> Result<u64, EngineError> {
     let folder = &files.folder;
     folder.create(Name::Unfinished).map_err(failed)?;
     let (mut piece, mut entries, mut bytes) = (Vec::new(), Vec::with_capacity(records.len()), 0);
+    let mut synced_bytes = 0;
     for address in records {
         let offset = u32::try_from(bytes).expect("the cleaner packs far less than 4 GiB at once");
         entries.push((address.start, offset));
@@ -53,6 +55,10 @@ fn copy(files: &FileSet, records: &[Address]) -> Result<u64, EngineError> {
         if piece.len() >= PIECE_BYTES {
             folder.append(Name::Unfinished, &piece).map_err(failed)?;
             piece.clear();
+            if bytes - synced_bytes >= UNSYNCED_BYTES_MAX {
+                folder.sync(Name::Unfinished, false).map_err(failed)?;
+                synced_bytes = bytes;
+            }
         }
     }
     let records_end = piece.len();
