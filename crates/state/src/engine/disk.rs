@@ -441,10 +441,10 @@ impl Snapshot for DiskSnapshot {
     }
 
     fn bytes_in_memory(&self, key: &[u8]) -> Option<usize> {
-        match self.recent.get(key) {
-            Some(Some(row)) if layout::pointer_of(key, &row).is_some() => None,
-            Some(row) => Some(row.map_or(0, |row| row.len())),
-            None => self.tables.is_empty().then_some(0),
+        let recent = self.recent.get(key);
+        match recent.as_ref().map(Option::as_deref).or_else(|| self.tables.get_loaded(key))? {
+            Some(row) => layout::pointer_of(key, row).is_none().then_some(row.len()),
+            None => Some(0),
         }
     }
 
@@ -471,7 +471,14 @@ impl Snapshot for DiskSnapshot {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
+    use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
+
     use super::*;
+    use crate::format::table::map_key;
+    use crate::live::{Body, Command};
+    use crate::{LEVEL, MapId, MapName, Put, PutEntry, StateMachine, Write, WriteRequest};
 
     #[test]
     fn tables_get_tombstones_only_for_rows_that_they_may_have() {
@@ -491,6 +498,35 @@ mod tests {
         engine.persist().unwrap();
         assert_eq!(rows(), 2);
         assert!(engine.disk_bytes() < before + 10_000, "{} bytes", engine.disk_bytes());
+    }
+
+    #[test]
+    fn rows_of_loaded_tables_need_no_disk_unless_their_values_are_in_files() {
+        let folder = tempfile::tempdir().unwrap();
+        let engine = DiskEngine::open(folder.path(), DiskOptions::default()).unwrap();
+        let mut machine = StateMachine::open(engine.clone(), GroupId::DEFAULT).unwrap();
+        let put = |key: &'static str, bytes| PutEntry {
+            key: key.into(),
+            value: vec![1; bytes].into(),
+            ttl_ms: None,
+        };
+        let request =
+            WriteRequest::Put(Put { entries: vec![put("a", 10), put("c", 5000)], return_previous: false });
+        let write = Write { map: MapName::default(), request, session: None, answer_bytes_max: u32::MAX };
+        for (index, body) in (1..).zip([Body::RaiseLevel(LEVEL), Body::Write(write)]) {
+            let payload = Payload::Command(Command { stamped_time_ms: None, trace: None, body }.encode());
+            machine.apply(&[Entry { term: Term(1), index: LogIndex(index), payload }]).unwrap();
+        }
+        engine.persist().unwrap();
+        let bytes = |key: &str| engine.snapshot().bytes_in_memory(&map_key(MapId::ORIGINAL, key.as_bytes()));
+        assert_eq!(bytes("b"), None, "no table is loaded");
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while bytes("b").is_none() {
+            assert!(Instant::now() < deadline, "asking does not load the tables");
+            std::thread::yield_now();
+        }
+        assert!(bytes("a").is_some_and(|bytes| bytes > 10));
+        assert_eq!([bytes("b"), bytes("c")], [Some(0), None]);
     }
 
     #[test]

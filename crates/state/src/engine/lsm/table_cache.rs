@@ -31,6 +31,8 @@ pub(super) enum Read {
     Miss = 2,
     Hit = 16,
     Range = 32,
+    /// A caller that must not wait for the disk has to wake another thread.
+    Elsewhere = 128,
 }
 
 /// The part of an engine's cache that is for loaded tables. That is most of a large one: the block cache also keeps the

@@ -34,10 +34,6 @@ impl TableSet {
             Part::History => &self.history,
         }
     }
-
-    pub(super) fn is_empty(&self) -> bool {
-        self.rows.tables().chain(self.history.tables()).next().is_none()
-    }
 }
 
 /// The current set, and the earlier ones that readers may still hold.

@@ -19,6 +19,7 @@ use super::dividers;
 use super::history_tables::HistoryTables;
 use super::table_cache::{self, TableCache};
 use super::table_sets::{TableSet, TableSets, locked};
+use super::tree_version::TreeVersion;
 use super::upkeep::{Extent, Merge, Needs, Room, TABLE_BYTES, TableStats};
 use super::write_behind::WriteBehind;
 use crate::engine::Row;
@@ -418,16 +419,17 @@ impl Store for Arc<Tables> {
 }
 
 impl TablesView {
-    /// Whether the view has no tables.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.set.is_empty()
+    fn tree_of(&self, key: &[u8]) -> &TreeVersion {
+        self.set.of(if layout::is_history(key) { Part::History } else { Part::Rows })
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        if self.is_empty() || key.len() > KEY_BYTES_MAX {
-            return Ok(None);
-        }
-        self.set.of(if layout::is_history(key) { Part::History } else { Part::Rows }).get(key)
+        if key.len() > KEY_BYTES_MAX { Ok(None) } else { self.tree_of(key).get(key) }
+    }
+
+    /// Like [`Self::get`]. `None`: that may need the disk.
+    pub(crate) fn get_loaded(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+        self.tree_of(key).get_loaded(key)
     }
 
     /// The existing rows from `start` (inclusive) to `end` (exclusive). `start` must be less than `end`.

@@ -99,13 +99,31 @@ impl TreeVersion {
         self.run_tables().filter_map(RunTable::loaded_slot).count()
     }
 
-    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        let filter_hash = Filter::get_hash(key);
-        let mut tables = self.runs.iter().filter_map(|run| {
+    /// The tables that may have a row for this key, newest first.
+    fn around(&self, key: &[u8]) -> impl Iterator<Item = &RunTable> {
+        self.runs.iter().filter_map(move |run| {
             let table = run.get(run.partition_point(|table| table.last_key() < key))?;
             (table.first_key() <= key).then_some(table)
-        });
-        Ok(tables.find_map(|table| table.get(key, filter_hash).transpose()).transpose()?.flatten())
+        })
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let filter_hash = Filter::get_hash(key);
+        Ok(self.around(key).find_map(|table| table.get(key, filter_hash).transpose()).transpose()?.flatten())
+    }
+
+    /// Like [`Self::get`]. `None`: that would read a table that is not loaded.
+    pub(super) fn get_loaded(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+        for table in self.around(key) {
+            let Some(loaded) = table.slot.as_ref()?.loaded() else {
+                table.count(Read::Elsewhere);
+                return None;
+            };
+            if let found @ Some(_) = loaded.get(key) {
+                return found;
+            }
+        }
+        Some(None)
     }
 
     /// The rows and tombstones from `start` (inclusive) to `end` (exclusive).
