@@ -1,7 +1,7 @@
 /* What edits.rs adds to Lua 5.1. It is included at the end of lstate.h.
  *
  * Lua calls its hook after a number of instructions, but one instruction can take hours or allocate gigabytes. With these
- * additions, it also calls the hook in each second and after each allocated MiB. src/budget.rs decides the rest. */
+ * additions, it also calls the hook every few milliseconds, and after each allocated MiB. src/budget.rs decides the rest. */
 
 #include <stdint.h>
 #include <string.h>
@@ -14,14 +14,25 @@
 LUAI_FUNC void luaD_callhook(lua_State *L, int event, int line);
 LUAI_FUNC void luaD_throw(lua_State *L, int errcode);
 
+/* A time that changes every 1 to 10 ms, and that is quick to read. */
+static inline uint64_t coarse_time(void) {
+  struct timespec now;
+#ifdef CLOCK_MONOTONIC_COARSE
+  clock_gettime(CLOCK_MONOTONIC_COARSE, &now);
+#else
+  clock_gettime(CLOCK_MONOTONIC, &now);
+#endif
+  return (uint64_t)now.tv_sec << 10 | (uint64_t)now.tv_nsec >> 20;
+}
+
 /* Calls the hook if it is due. For library functions, at places where they could also call Lua code. */
 static inline void check_now(lua_State *L) {
-  if (G(L)->checked_at != time(NULL)) luaD_callhook(L, LUA_HOOKCOUNT, -1);
+  if (G(L)->checked_at != coarse_time()) luaD_callhook(L, LUA_HOOKCOUNT, -1);
 }
 
 /* If the hook is due, lets it run before the next instruction. This is safe anywhere. */
 static inline void check_soon(lua_State *L) {
-  if (G(L)->checked_at != time(NULL)) L->hookcount = 1;
+  if (G(L)->checked_at != coarse_time()) L->hookcount = 1;
 }
 
 static inline void request_check(lua_State *L) {
@@ -42,7 +53,7 @@ static inline void before_hook(lua_State *L) {
     request_check(L);
     luaD_throw(L, LUA_ERRMEM);
   }
-  G(L)->checked_at = time(NULL);
+  G(L)->checked_at = coarse_time();
   G(L)->unchecked_bytes = 0;
 }
 

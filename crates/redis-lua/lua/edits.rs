@@ -20,8 +20,8 @@ pub(crate) const EDITS: &[(&str, &str, &str)] = &[
     ("llex.c", "count++;", "if (++count > (1 << 20)) luaX_lexerror(ls, \"long string delimiter is too long\", 0);"),
 
     // The functions of `additions.h`, and their state in each engine.
-    ("lstate.h", "} global_State;", "time_t checked_at; size_t unchecked_bytes; int is_out_of_memory, is_changed; uint64_t random_state; $0"),
-    ("lstate.h", "#include \"lua.h\"", "#include <stdint.h>\n#include <time.h>\n$0"),
+    ("lstate.h", "} global_State;", "uint64_t checked_at; size_t unchecked_bytes; int is_out_of_memory, is_changed; uint64_t random_state; $0"),
+    ("lstate.h", "#include \"lua.h\"", "#include <stdint.h>\n$0"),
     ("lstate.h", "#endif", "#include \"additions.h\"\n$0"),
     ("lstate.c", "g->gcdept = 0;", "$0 g->checked_at = 0; g->unchecked_bytes = 0; g->is_out_of_memory = 0; g->is_changed = 0; g->random_state = 0;"),
 
@@ -44,7 +44,7 @@ pub(crate) const EDITS: &[(&str, &str, &str)] = &[
     ("lstring.c", "step = (l>>5)+1;", "step = 1;"),
     ("lstring.c", "for (l1=l;", "for (l1=hash_end(str, l, &h);"),
 
-    // The hook is due each second, and after each allocated MiB. Each jump and each call checks that.
+    // The hook is due every few milliseconds, and after each allocated MiB. Each jump and each call checks that.
     ("lmem.c", "if (block == NULL && nsize > 0)", "if (nsize > osize) note_allocation(L, nsize - osize, !block); $0"),
     ("ldo.c", "ar.event = event;", "before_hook(L); $0"),
     ("ldo.c", "return PCRLUA;", "check_soon(L); $0"),

@@ -13,6 +13,7 @@ use raftmap_redis_data::memory::meter;
 use raftmap_redis_data::refusal::Refusal;
 
 use super::deadline::{Deadline, Work};
+use super::pace::Stopwatch;
 
 /// Lua calls the hook after this many instructions, and at the times that `lua/additions.h` describes.
 const HOOK_INSTRUCTIONS: u32 = 10_000;
@@ -54,6 +55,7 @@ struct Budget {
     /// Moves forward by the wait for a turn.
     began: Instant,
     deadline: Deadline,
+    stopwatch: Stopwatch,
     /// The limit of Lua's values, without garbage.
     bytes_max: usize,
     /// The size of the server's working memory.
@@ -85,7 +87,7 @@ impl Budget {
     /// Notes that the script needs this much memory.
     fn hold(&mut self, bytes: usize) {
         if bytes > SMALL_BYTES_MAX {
-            meter::check().unwrap_or_else(|refusal| self.stop(&refusal.0));
+            meter::need_thread().unwrap_or_else(|refusal| self.stop(&refusal.0));
         }
         if bytes > SMALL_BYTES_MAX && self.turn.is_none() && self.stopped.is_none() {
             let asked = Instant::now();
@@ -123,6 +125,7 @@ pub(super) fn begin(limits: &Limits) -> Guard {
     BUDGET.set(Some(Budget {
         began: Instant::now(),
         deadline: Deadline::new(limits.write_keys_max),
+        stopwatch: Stopwatch::default(),
         bytes_max: largest.saturating_mul(COPIES).min(limits.work_bytes() / 3 * 2).max(SMALL_BYTES_MAX),
         work_bytes: limits.work_bytes(),
         reply: limits.reply(),
@@ -216,8 +219,10 @@ pub(super) fn note_buffer(bytes: usize) -> mlua::Result<()> {
 /// Fails if the script is stopped, or its time is used up.
 pub(super) fn check() -> mlua::Result<()> {
     with(|budget| {
-        meter::check().unwrap_or_else(|refusal| budget.stop(&refusal.0));
-        budget.deadline.check(budget.began.elapsed()).unwrap_or_else(|reason| budget.stop(&reason))
+        let now = budget.began.elapsed();
+        let metered = if budget.stopwatch.is_long(now) { meter::need_thread() } else { meter::check() };
+        metered.unwrap_or_else(|refusal| budget.stop(&refusal.0));
+        budget.deadline.check(now).unwrap_or_else(|reason| budget.stop(&reason))
     });
     stopped().map_or(Ok(()), |refusal| Err(mlua::Error::runtime(refusal.0)))
 }

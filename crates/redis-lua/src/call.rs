@@ -1,15 +1,19 @@
 //! A script, and the request to run it.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use aws_lc_rs::digest;
 use bytes::Bytes;
 use raftmap_redis_data::refusal::Refusal;
 
 use super::header::Header;
+use super::pace::Pace;
 
 /// The maximum size of a script.
 const SCRIPT_BYTES_MAX: usize = 1 << 20;
+/// Compiling a larger script takes long, and cannot be interrupted.
+const SHORT_BYTES_MAX: usize = 64 << 10;
 
 /// A script whose header is valid. It is not compiled yet.
 #[derive(Debug)]
@@ -21,6 +25,7 @@ pub struct Script {
     pub(super) header: Header,
     /// The source without its header.
     pub(super) code: Bytes,
+    pub(super) pace: Pace,
 }
 
 /// The SHA-1 hash of a script in hexadecimal, which clients use as its name.
@@ -38,7 +43,12 @@ impl Script {
         }
         let source = Bytes::copy_from_slice(source);
         let (header, code) = Header::parse(&source)?;
-        Ok(Self { hash: hash(&source), source, header, code })
+        Ok(Self { hash: hash(&source), source, header, code, pace: Pace::unknown() })
+    }
+
+    /// How long its next run will probably take. `None`: it may take long.
+    pub fn expected_time(&self) -> Option<Duration> {
+        (self.code.len() <= SHORT_BYTES_MAX).then(|| self.pace.expected())
     }
 }
 

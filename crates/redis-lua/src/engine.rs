@@ -2,6 +2,7 @@
 
 use std::any::Any;
 use std::cell::RefCell;
+use std::fmt::Display;
 use std::rc::Rc;
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -10,6 +11,7 @@ use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value, Variadic};
 use raftmap_redis_data::draft::Draft;
+use raftmap_redis_data::memory::meter;
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;
@@ -18,6 +20,7 @@ use super::call::{Call, Script, hash};
 use super::deadline::Work;
 use super::header::Header;
 use super::host::Host;
+use super::stack::on_large_stack;
 use super::tables::{build, sequence};
 use super::values::to_reply;
 use super::{bits, budget, host, json, pack, structs};
@@ -33,7 +36,7 @@ thread_local! {
     static KEPT: RefCell<Vec<Loaded>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Runs the scripts of consecutive requests on the current thread, which may block.
+/// Runs the scripts of consecutive requests on the current thread.
 ///
 /// A run never sees what another one has left in an engine. But creating one and compiling the script take much longer
 /// than most scripts run, so the runs of one script by one user share it, until one changes a library or a global variable.
@@ -59,6 +62,19 @@ impl Interpreter {
     /// Runs a script. Returns its reply, the draft with its changes and, if `needs_undo`, the request that reverts a
     /// script that only pops. Fails if the script is stopped.
     pub fn run(
+        &mut self,
+        call: &Arc<Call>,
+        host: Rc<dyn Host>,
+        draft: Draft,
+        needs_undo: bool,
+    ) -> Result<(Reply, Draft, Option<Request>), Refusal> {
+        let (began, _of_earlier_units) = (Instant::now(), meter::take_thread_need());
+        let result = on_large_stack(|| self.load_and_run(call, host, draft, needs_undo));
+        call.script.pace.record(began.elapsed(), meter::take_thread_need());
+        result.map_err(no_engine)?
+    }
+
+    fn load_and_run(
         &mut self,
         call: &Arc<Call>,
         host: Rc<dyn Host>,
@@ -164,7 +180,7 @@ pub fn round_trip(check: &str, input: &[u8]) {
     });
 }
 
-fn no_engine(error: mlua::Error) -> Refusal {
+fn no_engine(error: impl Display) -> Refusal {
     Refusal(format!("ERR cannot start a script: {error}").into())
 }
 

@@ -1,12 +1,14 @@
 //! Lua 5.1 scripts, with the libraries that Redis provides. Like a command, a script runs on a draft and is atomic.
 //!
-//! A server turns `EVAL` into a [`ScriptCall`] with [`call_of`], gets a thread from [`spawn`], and passes the call and a
-//! draft to an [`Interpreter`] there. For all that is not in the draft, the script calls the server's [`Host`].
+//! A server turns `EVAL` into a [`ScriptCall`] with [`call_of`], and passes the call and a draft to an [`Interpreter`]. For
+//! a long script, it first gets a thread from [`spawn`]. For all that is not in the draft, the script calls the server's
+//! [`Host`].
 //!
 //! | module | task |
 //! |---|---|
 //! | `call`, `header` | a script, its flags and its arguments |
-//! | `engine`, `threads`, `prelude.lua` | sandboxed Lua engines, and their reuse |
+//! | `engine`, `prelude.lua` | sandboxed Lua engines, and their reuse |
+//! | `pace`, `threads`, `stack` | where a script runs |
 //! | `host`, `pop` | `redis.call` |
 //! | `budget`, `deadline`, `progress` | limits of time and memory |
 //! | `values`, `tables` | converts between replies and Lua's values |
@@ -24,9 +26,11 @@ mod host;
 mod json;
 mod json_decode;
 mod json_settings;
+mod pace;
 mod pack;
 mod pop;
 mod progress;
+mod stack;
 mod structs;
 mod tables;
 #[cfg(test)]

@@ -10,6 +10,7 @@ use raftmap_redis_data::limits::Limits;
 use raftmap_redis_data::reply::Reply;
 
 use super::engine::{compile, engine, evaluate};
+use super::stack::on_large_stack;
 use super::{Script, ScriptCall, budget, spawn};
 
 /// Runs a script that uses no commands. Returns its text, with escapes for bytes that are not printable, or its error.
@@ -22,7 +23,7 @@ fn run_with(limits: Limits, code: &str, arguments: Vec<Bytes>) -> Result<String,
         let lua = engine().unwrap();
         evaluate(&lua, &compile(&lua, &call.script.code).unwrap(), &call)
     };
-    spawn(run, move |result| sender.send(result).unwrap());
+    spawn(|| on_large_stack(run).unwrap(), move |result| sender.send(result).unwrap());
     match result.recv_timeout(Duration::from_secs(60)).unwrap().map_err(|stopped| stopped.0.into_owned())? {
         Reply::Bulk(text) => Ok(text.escape_ascii().to_string().replace("\\\"", "\"").replace("\\'", "'")),
         Reply::Integer(number) => Ok(number.to_string()),

@@ -1,13 +1,10 @@
-//! The threads that run scripts. The one that was idle last runs the next script, since it has the engines for it.
+//! The threads for long scripts. The one that was idle last runs the next script, since it has the engines for it.
 
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-/// Lua's C code is recursive, and a stack overflow would end the server. It nests up to 200 calls of about 10 KiB, and
-/// `prelude.lua` limits the recursion of patterns. Only the pages that a script uses take memory.
-const STACK_BYTES: usize = 32 << 20;
 /// A thread ends after this time without work, and its engines with it.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -19,8 +16,8 @@ fn idle() -> MutexGuard<'static, Vec<(ThreadId, Sender<Work>)>> {
     IDLE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Calls `run` on a thread that may block, and whose stack is large enough for any script. Then calls `done` with the
-/// result, unless `run` panics or no thread can be started.
+/// Calls `run` on a thread that may block. Then calls `done` with the result, unless `run` panics or no thread can be
+/// started.
 pub fn spawn<T: 'static>(run: impl FnOnce() -> T + Send + 'static, done: impl FnOnce(T) + Send + 'static) {
     let work: Work = Box::new(move || {
         let result = run();
@@ -29,12 +26,7 @@ pub fn spawn<T: 'static>(run: impl FnOnce() -> T + Send + 'static, done: impl Fn
     let thread = idle().pop();
     match thread {
         Some((_, thread)) => drop(thread.send(work)),
-        None => drop(
-            thread::Builder::new()
-                .name("raftmap-script".to_owned())
-                .stack_size(STACK_BYTES)
-                .spawn(move || serve(work)),
-        ),
+        None => drop(thread::Builder::new().name("raftmap-script".to_owned()).spawn(move || serve(work))),
     }
 }
 

@@ -13,6 +13,18 @@ use crate::api::{Failure, FailureOutcome, by_deadline};
 const INLINE_KEYS_MAX: usize = 64;
 
 impl Node {
+    /// Whether a thread that serves clients may read so many keys now.
+    #[doc(hidden)]
+    pub fn reads_in_place(&self, keys: usize) -> bool {
+        keys <= INLINE_KEYS_MAX && !self.shared.reads.are_disk_bound()
+    }
+
+    /// Runs `read` on this thread, and notes whether it has waited for the disk.
+    #[doc(hidden)]
+    pub fn read_timed<T>(&self, read: impl FnOnce() -> T) -> T {
+        self.shared.reads.timed(read)
+    }
+
     /// Runs `read`, which reads `keys` keys, on a thread where it blocks no other clients.
     ///
     /// # Errors
@@ -24,11 +36,10 @@ impl Node {
         deadline: Instant,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let reads = &self.shared.reads;
-        if keys <= INLINE_KEYS_MAX && !reads.are_disk_bound() {
-            return Ok(reads.timed(read));
+        if self.reads_in_place(keys) {
+            return Ok(self.read_timed(read));
         }
-        let timing = Arc::clone(reads);
+        let timing = Arc::clone(&self.shared.reads);
         self.read_elsewhere(deadline, move || timing.timed(read)).await
     }
 
@@ -45,7 +56,7 @@ impl Node {
         read: impl Fn() -> T + Send + 'static,
     ) -> Result<T, Failure> {
         let reads = &self.shared.reads;
-        let is_inline = keys <= INLINE_KEYS_MAX && !reads.are_disk_bound();
+        let is_inline = self.reads_in_place(keys);
         if is_inline && let Some(rows) = reads.timed(|| without_waiting(&read)) {
             return Ok(rows);
         }

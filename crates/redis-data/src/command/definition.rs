@@ -29,9 +29,19 @@ pub struct Command {
     pub writes: bool,
     /// Whether it may need more memory.
     pub grows: bool,
-    /// Whether it may read many elements of a collection.
-    pub reads_ranges: bool,
+    pub reach: Reach,
     pub run: Run,
+}
+
+/// How much of its keys a command may read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Reach {
+    /// What its arguments name.
+    Named,
+    /// About as many elements as it returns, which the [`meter`] counts.
+    Returned,
+    /// Everything, however short its reply is.
+    Whole,
 }
 
 impl Command {
@@ -124,6 +134,9 @@ impl Command {
             meter::expect(
                 CHANGED_KEY_BYTES * if names_entries { words.len() } else { self.keys.of(words).count() },
             )?;
+        }
+        if self.reach == Reach::Whole && !self.keys.of(words).all(|key| draft.is_stored_small(key)) {
+            meter::need_thread()?;
         }
         draft.run_command(counted, words, run)
     }

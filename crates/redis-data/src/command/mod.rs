@@ -34,7 +34,7 @@ use std::sync::LazyLock;
 use foldhash::fast::RandomState;
 
 pub use self::connection::ConnectionCommand;
-pub use self::definition::{Command, Outcome, Run};
+pub use self::definition::{Command, Outcome, Reach, Run};
 use self::key_positions::Keys;
 pub use self::streams::resolve_ids;
 pub use self::table::COMMANDS;

@@ -17,6 +17,8 @@ use crate::reply::Reply;
 const ELEMENT_BYTES: usize = 128;
 /// What an element that a command copies counts as, besides its bytes.
 const COPIED_BYTES: usize = 32;
+/// Any command is quick on values of up to this size.
+const SMALL_VALUE_BYTES_MAX: usize = 16 << 10;
 
 impl Draft {
     /// Runs a command. `adding_bytes` is the size of those arguments that it stores.
@@ -61,6 +63,14 @@ impl Draft {
         if !self.slots.is_empty() {
             meter::set_draft(read_bytes, changed_bytes + memory_of_rows(0, others));
         }
+    }
+
+    /// Whether a key was absent or small before this draft. The transaction does not depend on that.
+    pub(crate) fn is_stored_small(&self, key: &Bytes) -> bool {
+        self.source.head(self.database, key).is_none_or(|head| {
+            let bytes = head.unread.map_or(head.record.value.len(), |unread| unread.bytes());
+            head.elements.is_none() && bytes <= SMALL_VALUE_BYTES_MAX
+        })
     }
 
     /// Counts elements that the command adds, but that are not among its arguments. Fails before they take much time or

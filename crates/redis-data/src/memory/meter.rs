@@ -1,5 +1,7 @@
 //! Adds up the memory of the units that run on this thread. Without a claim, there is no limit.
 //!
+//! Units *in place* run on a thread that also serves other clients. They stop before any work that may take long.
+//!
 //! After a [`Shortage`], the draft must be discarded: commands stop early, so their results are wrong.
 
 use std::cell::RefCell;
@@ -12,6 +14,9 @@ use crate::refusal::Refusal;
 const ELEMENT_BYTES: usize = 96;
 /// A claim grows by at least this fraction.
 const STEP_DIVISOR: usize = 64;
+/// What a command may collect in place. Collecting that again costs about as much as waking another thread.
+const IN_PLACE_ELEMENTS_MAX: usize = 128;
+const IN_PLACE_BYTES_MAX: usize = 1 << 20;
 
 /// Ends a command. Its client gets the outcome of the [`Shortage`] instead.
 const STOPPED: Refusal = Refusal::new("OOM the command was stopped for lack of memory");
@@ -21,6 +26,8 @@ pub enum Shortage {
     /// The unit can run when the pool has this many bytes.
     Passing(usize),
     Lasting(Refusal),
+    /// The unit was in place, and needs another thread.
+    Thread,
 }
 
 #[derive(Default)]
@@ -41,6 +48,8 @@ struct Meter {
     /// What the running command has collected.
     collected_bytes: usize,
     collected_elements: usize,
+    is_in_place: bool,
+    has_needed_thread: bool,
     shortage: Option<Shortage>,
 }
 
@@ -57,6 +66,13 @@ impl Meter {
             + self.script_bytes
             + self.collected_elements * ELEMENT_BYTES;
         (rest + replies, rest + claimed_for_reply(replies))
+    }
+
+    fn need_thread(&mut self) {
+        self.has_needed_thread = true;
+        if self.is_in_place {
+            self.shortage.get_or_insert(Shortage::Thread);
+        }
     }
 
     fn claim(&mut self, further_bytes: usize) {
@@ -84,8 +100,8 @@ fn change(change: impl FnOnce(&mut Meter)) {
 /// Ends the metering on drop.
 pub struct Guard(());
 
-pub fn begin() -> Guard {
-    METER.take();
+pub fn begin(is_in_place: bool) -> Guard {
+    METER.set(Meter { is_in_place, ..Meter::default() });
     Guard(())
 }
 
@@ -120,6 +136,17 @@ pub fn check() -> Result<(), Refusal> {
     if is_short() { Err(STOPPED) } else { Ok(()) }
 }
 
+/// Call this before work that may block or take long. Fails if the unit is in place.
+pub fn need_thread() -> Result<(), Refusal> {
+    METER.with_borrow_mut(Meter::need_thread);
+    check()
+}
+
+/// Whether anything since the last call could not have run in place.
+pub fn take_thread_need() -> bool {
+    METER.with_borrow_mut(|meter| std::mem::take(&mut meter.has_needed_thread))
+}
+
 /// Claims memory for a step that cannot stop halfway.
 pub fn expect(bytes: usize) -> Result<(), Refusal> {
     METER.with_borrow_mut(|meter| meter.claim(bytes));
@@ -144,6 +171,11 @@ pub(crate) fn collect(total_bytes: usize) -> Result<(), Refusal> {
     change(|meter| {
         meter.collected_bytes = meter.collected_bytes.max(total_bytes);
         meter.collected_elements += 1;
+        // A single value has been read already.
+        let elements_max = if total_bytes > IN_PLACE_BYTES_MAX { 1 } else { IN_PLACE_ELEMENTS_MAX };
+        if meter.collected_elements > elements_max {
+            meter.need_thread();
+        }
     });
     check()
 }

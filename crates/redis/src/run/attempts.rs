@@ -19,9 +19,6 @@ use raftmap_redis_data::draft::{Draft, Uncommitted};
 use raftmap_redis_data::limits::Size;
 use raftmap_redis_data::refusal::{KEYS_ARE_BUSY, KEYS_KEEP_CHANGING, Refusal};
 use raftmap_redis_data::reply::Reply;
-use raftmap_redis_lua as script;
-use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use super::contention::{Contention, Used};
@@ -30,8 +27,8 @@ use super::lanes::Worker;
 use super::progress::Progress;
 use super::reservations::{Earlier, Reservation};
 use super::runner::Runner;
-use super::script_host::{HostedInterpreter, Port};
 use super::serving::Serving;
+use super::threads;
 use crate::map::{Committed, Map, MapError, Snapshot};
 use crate::unit::{Key, Unit};
 
@@ -160,8 +157,7 @@ impl<'a> Run<'a> {
         snapshot: Snapshot,
         predecessors: Vec<Arc<Uncommitted>>,
     ) -> Drafted {
-        let draft = self.open_draft(&snapshot);
-        self.execute(draft, snapshot, false, Some(predecessors)).await
+        self.execute(snapshot, false, Some(predecessors)).await
     }
 
     /// Like [`Self::finish`]. `first` is the draft of the first attempt, which must have no predecessors.
@@ -193,17 +189,16 @@ impl<'a> Run<'a> {
                 let Some(progress) = self.write_without_draft(shortcut).await? else { continue };
                 return Ok(progress);
             } else {
-                // 1. Open a draft on a snapshot of this server's state. After a conflict, take a turn first.
+                // 1. Open a snapshot of this server's state. After a conflict, take a turn first.
                 if let (Some(scope), None) = (self.contention.turn(), &self.turn) {
                     // Boxed, so that the future of other writes is small.
                     self.turn = Some(Box::pin(self.map.take_turn(scope.clone())).await?);
                 }
                 let is_fresh = self.needs_fresh_snapshot();
                 let Some(snapshot) = self.open_snapshot(is_fresh).await? else { continue };
-                let draft = self.open_draft(&snapshot);
 
-                // 2. Run the commands on the draft, and make its transaction.
-                self.execute(draft, snapshot, is_fresh, None).await?
+                // 2. Run the commands on a draft of it, and make the draft's transaction.
+                self.execute(snapshot, is_fresh, None).await?
             };
             let executed = match drafted {
                 Ok(executed) => executed,
@@ -426,6 +421,7 @@ impl<'a> Run<'a> {
             _ if nth > 0 => None,
             Cause::Failed(error) => return Err(error),
             Cause::Waits(reserved) => Some(Progress::Waits(reserved)),
+            Cause::NeedsThread => unreachable!("such units have run again"),
             Cause::LacksMemory(bytes) => Some(Progress::LacksMemory(bytes)),
             // Reserved at once, so that it keeps its place before the next units of its lane.
             Cause::Outgrown(size, keys) => {
@@ -538,35 +534,25 @@ impl<'a> Run<'a> {
     /// Runs the units, and the blocked commands that they can serve, on a draft of `snapshot`.
     async fn execute(
         &self,
-        draft: Draft,
         snapshot: Snapshot,
         is_fresh: bool,
         predecessors: Option<Vec<Arc<Uncommitted>>>,
     ) -> Drafted {
-        let waiters = &self.runner.of(self.map.database).waiters;
-        let serves = self.lane.is_some() && self.may_serve && !waiters.lock().is_empty();
-        let serving = serves.then(|| Serving::new(waiters.clone()));
-        let (has_conflicted, cursors) = (self.conflicts > 0, Arc::clone(self.runner.databases.cursors()));
-        let execution =
-            Execution { serving, earlier: self.earlier(), is_fresh, has_conflicted, cursors, predecessors };
-        let executed = self.run_on_thread(execution, draft).await?;
+        let begin = || {
+            let waiters = &self.runner.of(self.map.database).waiters;
+            let serves = self.lane.is_some() && self.may_serve && !waiters.lock().is_empty();
+            let execution = Execution {
+                serving: serves.then(|| Serving::new(waiters.clone())),
+                earlier: self.earlier(),
+                is_fresh,
+                has_conflicted: self.conflicts > 0,
+                cursors: Arc::clone(self.runner.databases.cursors()),
+                predecessors: predecessors.clone(),
+                is_in_place: false,
+            };
+            (execution, self.open_draft(&snapshot))
+        };
+        let executed = threads::run(self.runner, self.map, (self.units, self.size), begin).await?;
         snapshot.check().map(|()| executed)
-    }
-
-    async fn run_on_thread(&self, execution: Execution, draft: Draft) -> Drafted {
-        let units = self.units.to_vec();
-        if self.size == Size::Small && !units.iter().any(|unit| unit.has_scripts() || unit.has_listings()) {
-            let rows = units.iter().map(|unit| unit.rows()).sum();
-            return self.map.read_rows(rows, move || execution.run(&units, draft, None)).await;
-        }
-        // Scripts, listings and large units may take long, so they do not use the threads of reads.
-        let _permit = self.runner.script_threads.acquire().await.expect("it is never closed");
-        let (sender, executed) = oneshot::channel();
-        let (server, databases) = (Arc::clone(&self.runner.server), self.runner.databases.clone());
-        let port = Port { server, databases, runtime: Handle::current() };
-        let run = move || execution.run(&units, draft, Some(HostedInterpreter::new(port)));
-        // The client may have disconnected.
-        script::spawn(run, |executed| drop(sender.send(executed)));
-        executed.await.map_err(|_| MapError::Invalid(Refusal::new("ERR the script or command failed")))
     }
 }

@@ -19,7 +19,6 @@ use super::script_host::HostedInterpreter;
 use super::serving::Serving;
 use crate::map::scan::Cursors;
 use crate::map::{MapError, listing};
-use crate::memory::Claim;
 use crate::unit::{Key, Task, Unit, lane_key, write_receipt};
 
 /// No further unit joins a draft that has reached one of these limits. They keep a transaction within one log
@@ -27,6 +26,7 @@ use crate::unit::{Key, Task, Unit, lane_key, write_receipt};
 const KEYS_MAX: usize = 2000;
 const BYTES_MAX: usize = 1 << 20;
 const TIME_MAX: Duration = Duration::from_millis(50);
+const IN_PLACE_TIME_MAX: Duration = Duration::from_millis(5);
 
 /// At most so many keys of a draft are reported to lanes, reservations and turns. That includes all of a small one.
 pub(super) const REPORTED_KEYS_MAX: usize = Scope::KEYS_MAX;
@@ -95,6 +95,8 @@ pub(super) enum Cause {
     /// It changes a key that is reserved.
     Waits(Arc<Reserved>),
     LacksMemory(usize),
+    /// It was in place, and takes too long for that.
+    NeedsThread,
     /// It needs this size, and has used these keys so far.
     Outgrown(Size, Vec<Key>),
 }
@@ -104,6 +106,7 @@ impl From<Shortage> for Cause {
         match shortage {
             Shortage::Passing(bytes) => Self::LacksMemory(bytes),
             Shortage::Lasting(refusal) => Self::Failed(MapError::Invalid(refusal)),
+            Shortage::Thread => Self::NeedsThread,
         }
     }
 }
@@ -119,6 +122,8 @@ pub(super) struct Execution {
     pub(super) cursors: Arc<Cursors>,
     /// Set if the draft may overlap with others: those before it; see [`Draft::after`].
     pub(super) predecessors: Option<Vec<Arc<Uncommitted>>>,
+    /// Whether it runs on a thread that serves other clients, too; see [`meter`].
+    pub(super) is_in_place: bool,
 }
 
 /// The reserved keys that a draft has used. It may read them.
@@ -162,7 +167,8 @@ impl Execution {
         if self.serving.is_some() {
             draft.note_changes();
         }
-        let metered = meter::begin();
+        let metered = meter::begin(self.is_in_place);
+        let time_max = if self.is_in_place { IN_PLACE_TIME_MAX } else { TIME_MAX };
         for (nth, unit) in units.iter().enumerate() {
             metered.charge_to(unit.claim.get(), !unit.wakes());
             // Any other cause may be a consequence of a shortage.
@@ -205,7 +211,7 @@ impl Execution {
                 }
                 (Err(Invalid::Behind(key)), _) => {
                     (draft, self.serving) = (draft.for_database(draft.database()), None);
-                    metered.charge_to::<Claim>(None, false);
+                    drop(metered);
                     draft.tend(&key);
                     return Ok(self.finish(Achieved::Upkeep, draft));
                 }
@@ -214,7 +220,7 @@ impl Execution {
             let is_full = draft.len() >= KEYS_MAX
                 || reply_bytes.max(draft.handled_bytes()) >= BYTES_MAX
                 || self.serving.as_ref().is_some_and(Serving::is_full);
-            if is_full || draft.database() != database || began.elapsed() >= TIME_MAX {
+            if is_full || draft.database() != database || began.elapsed() >= time_max {
                 break;
             }
         }

@@ -7,7 +7,7 @@
 //! | `large`, `reservations` | units that run alone, and whose keys others wait for |
 //! | `attempts`, `progress` | runs them, until their transaction is committed |
 //! | `contention` | the turn that they take after a conflict |
-//! | `execute`, `script_host` | runs them on a draft |
+//! | `threads`, `execute`, `script_host` | runs them on a draft |
 //! | `waiters`, `serving`, `blocked`, `watched` | commands that wait for items |
 //! | `forwarded`, `upkeep` | units that come from followers, and from timers |
 
@@ -28,6 +28,7 @@ mod script_host;
 mod serving;
 #[cfg(test)]
 mod simulation;
+mod threads;
 pub(crate) mod upkeep;
 mod waiters;
 mod watched;

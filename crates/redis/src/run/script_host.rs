@@ -1,6 +1,4 @@
 //! Gives a script what it needs beyond its draft: the rights of its user, commands about the server, and lists of keys.
-//!
-//! A script has a thread of its own, so these calls may block.
 
 use std::any::Any;
 use std::rc::Rc;
@@ -10,6 +8,7 @@ use bytes::Bytes;
 use raftmap::users::Rights;
 use raftmap_redis_data::command::{Command, ConnectionCommand, Outcome};
 use raftmap_redis_data::draft::Draft;
+use raftmap_redis_data::memory::meter;
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;
@@ -76,11 +75,16 @@ impl Host for ScriptHost {
     fn run(&self, command: ConnectionCommand, words: &[Bytes], draft: &mut Draft) -> Outcome {
         let Port { server, databases, runtime } = &*self.port;
         match command {
-            ConnectionCommand::Ping => server::ping(words),
+            ConnectionCommand::Ping => return server::ping(words),
+            ConnectionCommand::Echo => return Ok(Reply::Bulk(words[0].clone())),
+            ConnectionCommand::Time if let Some(time) = server.clock.known_time() => return Ok(time),
+            // The others may block or take long.
+            _ => meter::need_thread()?,
+        }
+        match command {
             ConnectionCommand::PubSub => {
                 pubsub::report(&server.broker.counts, words, &self.rights, Numbers::OfCluster)
             }
-            ConnectionCommand::Echo => Ok(Reply::Bulk(words[0].clone())),
             ConnectionCommand::Time => runtime.block_on(server.clock.time()),
             ConnectionCommand::Info => {
                 let route = ClientRoute::new(None, server.address());

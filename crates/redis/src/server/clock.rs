@@ -47,12 +47,17 @@ impl Clock {
         self.last_us.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update).ok().and(time_us)
     }
 
-    /// The time in seconds and microseconds.
+    /// The time in seconds and microseconds, if cluster time is known.
+    pub(crate) fn known_time(&self) -> Option<Reply> {
+        let parts = self.now_us().map(|us| [us / 1_000_000, us % 1_000_000])?;
+        Some(Reply::Array(parts.map(|part| Reply::text(part.to_string())).into()))
+    }
+
+    /// Waits for [`Self::known_time`].
     pub(crate) async fn time(&self) -> Outcome {
         for _ in 0..PAUSES_MAX {
-            if let Some(us) = self.now_us() {
-                let parts = [us / 1_000_000, us % 1_000_000];
-                return Ok(Reply::Array(parts.map(|part| Reply::text(part.to_string())).into()));
+            if let Some(time) = self.known_time() {
+                return Ok(time);
             }
             sleep(PAUSE).await;
         }

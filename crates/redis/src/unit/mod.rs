@@ -4,10 +4,11 @@ mod direct;
 mod witness;
 
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use bytes::Bytes;
 use raftmap::users::Rights;
-use raftmap_redis_data::command::{self, Command, ConnectionCommand, Run, Wait};
+use raftmap_redis_data::command::{self, Command, ConnectionCommand, Reach, Run, Wait};
 use raftmap_redis_data::draft::{Draft, KeyState};
 use raftmap_redis_data::limits::{Size, WORD_BYTES};
 use raftmap_redis_data::refusal::Refusal;
@@ -275,19 +276,26 @@ impl Unit {
             + WORD_BYTES * self.steps().map(|step| 1 + step.words.len()).chain(of_scripts).sum::<usize>()
     }
 
-    /// About how many rows it reads.
+    /// About how many rows it reads, or could read in the time that it takes.
     pub(crate) fn rows(&self) -> usize {
         /// More than a thread that serves clients should read.
         const MANY: usize = 1000;
+        /// A guess. A command that finds many more moves to another thread.
+        const RANGE_ROWS: usize = 8;
         /// Encoding so many bytes takes as long as reading a row.
         const ROW_BYTES: usize = 16 << 10;
-        let of_step =
-            |step: &Step| if step.command.reads_ranges { MANY } else { step.words.len().div_ceil(2) };
-        match self.tasks[..] {
-            [Task::Timer(_)] => MANY,
-            [Task::Wake { ref keys, .. }] => keys.len(),
-            _ => self.watched.len() + self.steps().map(of_step).sum::<usize>() + self.bytes() / ROW_BYTES,
-        }
+        const ROW_US: u128 = 16;
+        let of_time = |time: Duration| usize::try_from(time.as_micros().div_ceil(ROW_US)).ok();
+        let of_task = |task: &Task| match task {
+            Task::Command(Step { command, words, .. }) => {
+                words.len().div_ceil(2) + if command.reach == Reach::Named { 0 } else { RANGE_ROWS }
+            }
+            Task::Script(call, _) => call.script.expected_time().and_then(of_time).unwrap_or(MANY),
+            Task::Wake { keys, .. } => keys.len(),
+            Task::Listing(_) | Task::Timer(_) => MANY,
+            Task::Refused(_) => 0,
+        };
+        self.watched.len() + self.tasks.iter().map(of_task).sum::<usize>() + self.bytes() / ROW_BYTES
     }
 
     /// The size of its arguments.

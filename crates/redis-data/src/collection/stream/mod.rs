@@ -14,6 +14,7 @@ pub(crate) use self::groups::{Consumer, Group, Pending};
 use self::id::StreamId;
 use super::rows::{Encoded, REMOVED_MAX, Rows, Stored, after};
 use crate::codec::{encode_all, take_all};
+use crate::memory::meter;
 use crate::refusal::{Refusal, WRONG_TYPE};
 
 /// An ID, and alternating fields and values.
@@ -179,7 +180,7 @@ impl Stream {
         // Whichever side is shorter is counted.
         let (mut before, mut kept) = (self.ids(0..=id - 1, false), self.ids(id..=StreamId::MAX, false));
         for counted in 0..limit {
-            if before.next().is_none() {
+            if before.next().is_none() || (counted == REMOVED_MAX && meter::need_thread().is_err()) {
                 return counted;
             }
             if kept.next().is_none() {
@@ -196,6 +197,8 @@ impl Stream {
             let ids: Vec<_> = self.ids(all, false).take(count + 1).collect();
             ids.iter().take(count).for_each(|id| self.rows.remove(row(*id)));
             ids.get(count).copied()
+        } else if meter::need_thread().is_err() {
+            return;
         } else {
             let next = match kept {
                 0 => None,

@@ -4,6 +4,7 @@ mod bits;
 mod costs;
 mod counting;
 mod dumps;
+mod in_place;
 mod kept_ranks;
 mod members;
 mod models;

@@ -106,6 +106,7 @@ pub(super) fn execute(
 ) -> Executed {
     let Attempt { is_fresh, has_conflicted, predecessors } = attempt;
     let (earlier, cursors) = (Earlier::default(), Arc::default());
-    let execution = Execution { serving, earlier, is_fresh, has_conflicted, cursors, predecessors };
+    let execution =
+        Execution { serving, earlier, is_fresh, has_conflicted, cursors, predecessors, is_in_place: false };
     execution.run(units, draft, None).unwrap_or_else(|_| panic!("the units are small"))
 }
