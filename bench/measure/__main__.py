@@ -8,7 +8,7 @@ import sys
 import time
 from argparse import ArgumentParser, Namespace
 from collections.abc import Callable
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -17,7 +17,7 @@ from .commands import ROOT, TOOLS, Failure, run
 from .hosts import Host
 from .results import Results
 from .scale import FULL, QUICK, Figures, Scale
-from .stores import ETCDS, STORES, Store
+from .stores import ETCDS, STORES, Conditions, Store
 
 
 @dataclass(frozen=True)
@@ -26,8 +26,7 @@ class Measurement:
     name: str
     measure: Callable[[Store, Scale], Figures]
     stores: tuple[str, ...]
-    #: Added to each round trip between servers.
-    delay_ms: float = 0
+    conditions: Conditions = field(default_factory=Conditions)
 
     @property
     def group(self) -> str:
@@ -44,13 +43,15 @@ MEASUREMENTS = (
     Measurement("calls", keys.calls, ("raftmap", *ETCDS)),
     Measurement("plain", keys.stream, ("plain",)),
     *(Measurement(f"sizes/{size}", partial(keys.size, size), (*KEY_PORTS, *ETCDS)) for size in keys.SIZES),
+    Measurement("tls", keys.with_tls, ("raftmap", *ETCDS), Conditions(tls=True)),
+    Measurement("slow-sync", keys.with_slow_syncs, ("etcd-port", *ETCDS), Conditions(sync_ms=4)),
     Measurement("latency", keys.latency, (*KEY_PORTS, "etcd")),
     Measurement("libraries", libraries.gets, ("raftmap", "redis")),
     Measurement("kubernetes", kubernetes.kubernetes, ("etcd-port", "etcd")),
     Measurement("commands", redis.commands, ("redis-port", "redis")),
     Measurement("queues", redis.queues, ("redis-port", "redis", *WAITING_STORES)),
-    Measurement("distance", distance.jobs, WAITING_STORES, delay_ms=distance.ZONES_MS),
-    Measurement("round-trips", distance.round_trips, ("redis-port",), delay_ms=distance.CONTINENTS_MS),
+    Measurement("distance", distance.jobs, WAITING_STORES, Conditions(delay_ms=distance.ZONES_MS)),
+    Measurement("round-trips", distance.round_trips, ("redis-port",), Conditions(delay_ms=distance.CONTINENTS_MS)),
     Measurement("sorted-set", sorted_set.history, ("redis-port", "redis")),
     Measurement("large", large.large, ("raftmap", "etcd", "redis")),
 )
@@ -61,7 +62,7 @@ def arguments() -> Namespace:
     parser = ArgumentParser(
         prog="bench/all",
         description="Builds raftmap as for a release, and measures it beside etcd and Redis, in about 100 minutes "
-        "after the build. The servers need 20 GB of disk, 16 GiB of memory, and ports 21801 to 23805. They run without "
+        "after the build. The servers need 20 GB of disk, 16 GiB of memory, and ports 21801 to 23805. Most run without "
         "TLS or passwords: use --hosts only in a private network. To lock their files in memory, `large` needs root or "
         "`ulimit -l unlimited`.",
     )
@@ -107,8 +108,8 @@ def arguments() -> Namespace:
 
 def obstacle(measurement: Measurement, options: Namespace) -> str | None:
     """Why it cannot run with these options."""
-    if measurement.delay_ms and options.hosts:
-        return "it adds a known delay between servers on one machine, so it does not run with --hosts"
+    if (measurement.conditions.delay_ms or measurement.conditions.sync_ms) and options.hosts:
+        return "it adds a known delay to servers on one machine, so it does not run with --hosts"
     if "plain" in measurement.stores and not options.plain:
         return "it needs --plain"
     return None
@@ -206,7 +207,7 @@ def main() -> None:
             progress = f"{done + 1}/{len(plan)}, {(time.monotonic() - began) / 60:.0f} min"
             print(f"[{progress}] round {number}: {measurement.name} on {name}", file=sys.stderr)
             program = plain if name == "plain" else raftmap
-            with STORES[name](hosts, program, measurement.delay_ms).running() as store:
+            with STORES[name](hosts, program, measurement.conditions).running() as store:
                 results.steps[step] = measurement.measure(store, scale)
             results.save(file)
     for host in set(hosts):

@@ -85,6 +85,20 @@ def stream(store: Store, scale: Scale) -> Figures:
     }
 
 
+def with_tls(store: Store, scale: Scale) -> Figures:
+    puts = store.bench(*clients(store, 256), *scale.first())["puts"]
+    gets = store.bench("--mix", "get", *clients(store, 256), *scale.next())["gets"]
+    return {"tls-put-256": puts["per_second"], "tls-get-256": gets["per_second"]}
+
+
+def with_slow_syncs(store: Store, scale: Scale) -> Figures:
+    store.bench(*clients(store, 256), *scale.first())
+    return {
+        f"slow-put-{count}": store.bench(*clients(store, count), *scale.next())["puts"]["per_second"]
+        for count in (1, 8, 256)
+    }
+
+
 def size(value_bytes: int, store: Store, scale: Scale) -> Figures:
     options = [*clients(store, 256), "--value-bytes", value_bytes, "--keys", 10_000 // scale.divisor]
     figures = {f"put-{value_bytes}-bytes": store.bench(*options, *scale.first())["puts"]["per_second"]}

@@ -1,12 +1,14 @@
-"""Clusters of each store. All sync every write, and none uses TLS."""
+"""Clusters of each store. All sync every write."""
 
 import json
 import re
 import shlex
+import shutil
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -16,6 +18,16 @@ from .hosts import Host, Server
 START_SECONDS = 120
 #: The last digits of the ports of bench/tool.
 RELAY, PROXY = 4, 5
+
+
+@dataclass(frozen=True)
+class Conditions:
+    #: Added to each round trip between servers.
+    delay_ms: float = 0
+    #: Added to each sync.
+    sync_ms: int = 0
+    #: Whether clients and servers use TLS, both with certificates. Only for raftmap's own API and for etcd.
+    tls: bool = False
 
 
 class Store(ABC):
@@ -29,9 +41,11 @@ class Store(ABC):
     #: The last digit of the port to which the other servers connect.
     peer_digit = 2
 
-    def __init__(self, hosts: list[Host], raftmap: Path, delay_ms: float = 0) -> None:
-        """`delay_ms` is added to each round trip between servers."""
-        self.hosts, self.raftmap, self.delay_ms = hosts[: self.size], raftmap, delay_ms
+    def __init__(self, hosts: list[Host], raftmap: Path, conditions: Conditions) -> None:
+        self.hosts, self.raftmap, self.conditions = hosts[: self.size], raftmap, conditions
+        self.delay_ms = conditions.delay_ms
+        #: On this machine. Each host has a copy in data/certs.
+        self.certs = raftmap.with_name("certs")
         self.servers: dict[int, Server] = {}
         self.forwarders: list[Server] = []
 
@@ -45,6 +59,30 @@ class Store(ABC):
 
     def create(self, n: int) -> None:
         self.hosts[n].run(f"rm -rf data/{n} data/{n}.log && mkdir -p data/{n}")
+
+    def create_certificates(self) -> None:
+        shutil.rmtree(self.certs, ignore_errors=True)
+        servers = [f"--server={n + 1}={host.address}" for n, host in enumerate(self.hosts)]
+        run(self.raftmap, "certs", "--cluster", "bench", "--out", self.certs, "--client", "client", *servers)
+        for n, host in enumerate(self.hosts):
+            for name in ("ca.pem", f"node-{n + 1}.pem", f"node-{n + 1}.key"):
+                text = shlex.quote((self.certs / name).read_text())
+                host.run(f"umask 077 && mkdir -p data/certs && printf %s {text} >data/certs/{name}")
+
+    def client(self, *words: Word) -> str:
+        """Runs raftmap or etcdctl, with the certificates that it needs."""
+        if not self.conditions.tls:
+            return run("env", "RAFTMAP_INSECURE=true", *words)
+        files = {"CACERT": "ca.pem", "CERT": "client.pem", "KEY": "client.key"}
+        variables = [f"ETCDCTL_{name}={self.certs / file}" for name, file in files.items()]
+        return run("env", f"RAFTMAP_CERTS={self.certs}", *variables, *words)
+
+    def slow_syncs(self) -> list[Word]:
+        """Precedes a server's command. etcd does not use the C library, so a preloaded one would not delay it."""
+        if not self.conditions.sync_ms:
+            return []
+        inject = f"inject=fsync,fdatasync:delay_exit={self.conditions.sync_ms * 1000}"
+        return ["strace", "-Df", "--seccomp-bpf", "-o", "/dev/null", "-e", "trace=fsync,fdatasync", "-e", inject]
 
     def port(self, n: int, last_digit: int) -> str:
         return f"{self.hosts[n].address}:{21800 + 1000 * n + last_digit}"
@@ -68,13 +106,11 @@ class Store(ABC):
 
     def bench(self, *options: Word) -> Any:
         """Runs `raftmap bench`, and returns its report."""
-        target = ["--insecure"] if self.api == "raftmap" else ["--store", self.api]
-        return json.loads(
-            run(self.raftmap, "bench", "--json", "--endpoints", self.endpoints(), *target, *options) or "0"
-        )
+        target = ["--endpoints", self.endpoints(), "--store", self.api]
+        return json.loads(self.client(self.raftmap, "bench", "--json", *target, *options) or "0")
 
     def etcdctl(self, *words: Word) -> str:
-        return run(TOOLS / "bin/etcdctl", "--endpoints", self.endpoints(), "--command-timeout", "300s", *words)
+        return self.client(TOOLS / "bin/etcdctl", "--endpoints", self.endpoints(), "--command-timeout", "300s", *words)
 
     def redis_cli(self, *words: Word) -> str:
         return run(TOOLS / "bin/redis-cli", "-u", f"redis://{self.address(self.leader())}", *words)
@@ -95,7 +131,7 @@ class Store(ABC):
         """Starts the servers that do not run, and waits until a write succeeds."""
         for n, host in enumerate(self.hosts):
             if n not in self.servers:
-                self.servers[n] = Server(host, f"data/{n}.log", self.command(n))
+                self.servers[n] = Server(host, f"data/{n}.log", [*self.slow_syncs(), *self.command(n)])
         began = time.monotonic()
         while True:
             try:
@@ -124,6 +160,8 @@ class Store(ABC):
         """A new, empty cluster. After a failure, its files stay for a look at the logs."""
         for n in range(self.size):
             self.create(n)
+        if self.conditions.tls:
+            self.create_certificates()
         try:
             for n in range(self.size):
                 self.start_forwarders(n)
@@ -169,14 +207,15 @@ class Raftmap(Store):
         other = [] if self.api == "raftmap" else [f"--{self.api}-listen", self.listen_address(n)]
         if self.delay_ms:
             other += ["--peer-listen", self.port(n, self.peer_digit)]
-        return [f"bin/{self.raftmap.name}", "serve", "--data", f"data/{n}", "--insecure", *other]
+        security = ["--certs", "data/certs"] if self.conditions.tls else ["--insecure"]
+        return [f"bin/{self.raftmap.name}", "serve", "--data", f"data/{n}", *security, *other]
 
     def listen_address(self, n: int) -> str:
         return self.port(n, 1 if self.api == "raftmap" else 3)
 
     def leader(self) -> int:
         endpoints = ",".join(self.port(n, 1) for n in range(self.size))
-        status = run(self.raftmap, "status", "--insecure", "--endpoints", endpoints)
+        status = self.client(self.raftmap, "status", "--endpoints", endpoints)
         if found := re.search(r"^server (\d) leads", status, re.MULTILINE):
             return int(found[1]) - 1
         raise Failure(f"no server leads: {status}")
@@ -201,8 +240,11 @@ class Etcd(Store):
     program = "bin/etcd"
 
     def command(self, n: int) -> list[Word]:
-        members = ",".join(f"n{m}=http://{self.port(m, 2)}" for m in range(self.size))
-        client, peer = f"http://{self.address(n)}", f"http://{self.port(n, 2)}"
+        scheme = "https" if self.conditions.tls else "http"
+        members = ",".join(f"n{m}={scheme}://{self.port(m, 2)}" for m in range(self.size))
+        client, peer = f"{scheme}://{self.address(n)}", f"{scheme}://{self.port(n, 2)}"
+        files = {"cert": f"node-{n + 1}.pem", "key": f"node-{n + 1}.key", "trusted-ca": "ca.pem"}
+        tls = [f"--{side}{name}-file=data/certs/{file}" for side in ("", "peer-") for name, file in files.items()]
         return [
             *(self.program, "--name", f"n{n}", "--data-dir", f"data/{n}", "--initial-cluster", members),
             *("--listen-client-urls", client, "--advertise-client-urls", client),
@@ -211,6 +253,7 @@ class Etcd(Store):
             *("--election-timeout", 525, "--heartbeat-interval", 25),
             # Otherwise it logs each request that takes over 100 ms.
             *("--quota-backend-bytes", 8 << 30, "--log-level", "error"),
+            *([*tls, "--client-cert-auth", "--peer-client-cert-auth"] if self.conditions.tls else []),
         ]
 
     def leader(self) -> int:

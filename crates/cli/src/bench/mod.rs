@@ -115,7 +115,7 @@ pub(crate) struct Bench {
     #[arg(long, value_name = "MIX", default_value = "put")]
     mix: Mix,
 
-    /// Store to measure; etcd, Redis and Valkey are at --endpoints, without TLS
+    /// Store to measure; etcd, Redis and Valkey are at --endpoints
     #[arg(long, value_enum, default_value_t = Store::Raftmap, conflicts_with_all = ["local", "event", "copy"])]
     store: Store,
 

@@ -9,12 +9,13 @@ use raftmap_client::Client;
 use super::super::exit::Failure;
 use super::embedded;
 use crate::client::connect::ConnectArgs;
+use crate::client::etcd::access::Access;
 
 /// The supported stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Store {
     Raftmap,
-    /// Version 3, without TLS; requests go to the leader
+    /// Version 3; requests go to the leader. For TLS, set ETCDCTL_CACERT, ETCDCTL_CERT and ETCDCTL_KEY
     Etcd,
     /// Redis or Valkey: the primary, without TLS; a put waits for WAITAOF 1 1, and each client has its own connection
     #[value(alias = "valkey")]
@@ -61,9 +62,11 @@ impl Targets {
                 Ok(Self::Raftmap(clients))
             }
             Store::Etcd => {
+                let access = |endpoint: &String| Access::from_environment("--endpoints", endpoint);
+                let servers = connect.endpoints()?.iter().map(access).collect::<Result<Vec<_>, _>>()?;
                 let mut etcds = Vec::new();
                 for _ in 0..connections {
-                    etcds.push(Etcd::connect(connect.endpoints()?).await.map_err(failed)?);
+                    etcds.push(Etcd::connect(&servers).await.map_err(failed)?);
                 }
                 Ok(Self::Etcd(etcds))
             }

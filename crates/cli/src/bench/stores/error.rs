@@ -3,9 +3,6 @@
 /// Why a request to a store failed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StoreError {
-    /// The address is invalid.
-    #[error("{0:?} is not host:port")]
-    Address(String),
     /// The connection failed or was lost.
     #[error("{server}: {source}")]
     Connection { server: String, source: std::io::Error },

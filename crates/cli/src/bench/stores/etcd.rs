@@ -1,19 +1,17 @@
 //! etcd, version 3.
 
 use bytes::Bytes;
-use connectrpc::client::{CallOptions, ClientConfig};
+use connectrpc::client::CallOptions;
 use futures::TryStreamExt;
-use hyper::Uri;
-use raftmap_client::Grpc;
 use raftmap_etcd_proto::etcdserverpb::request_op::Request;
 use raftmap_etcd_proto::etcdserverpb::{
     LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest, WatchCreateRequest,
 };
 use raftmap_etcd_proto::v3lockpb::{LockRequest, UnlockRequest};
-use tokio::net::TcpStream;
 
 use super::error::StoreError;
-use crate::client::etcd::connection::{CONNECT_TIMEOUT, Connection, WatchResponses};
+use crate::client::etcd::access::Access;
+use crate::client::etcd::connection::{Connection, WatchResponses};
 
 /// The lifetime of an owner's lease, in seconds. Longer than any measurement, so that it needs no renewal.
 const LEASE_SECONDS: i64 = 3600;
@@ -23,26 +21,23 @@ const LEASE_SECONDS: i64 = 3600;
 pub(crate) struct Etcd(Connection);
 
 impl Etcd {
-    /// Connects to the leader, which must be one of `endpoints`.
+    /// Connects to the leader, which must be one of `servers`.
     ///
     /// # Errors
     /// If a server cannot be reached, or none of them is the leader.
-    pub(crate) async fn connect(endpoints: &[String]) -> Result<Self, StoreError> {
-        for endpoint in endpoints {
-            let uri: Uri =
-                format!("http://{endpoint}").parse().map_err(|_| StoreError::Address(endpoint.clone()))?;
-            let failed = |source| StoreError::Connection { server: endpoint.clone(), source };
-            let tcp = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(endpoint)).await;
-            let tcp = tcp.unwrap_or_else(|elapsed| Err(elapsed.into())).map_err(failed)?;
-            tcp.set_nodelay(true).map_err(failed)?;
-            let grpc = Grpc::over(Box::new(tcp), ClientConfig::new(uri)).await;
-            let etcd = Connection(grpc.map_err(std::io::Error::other).map_err(failed)?);
+    pub(crate) async fn connect(servers: &[Access]) -> Result<Self, StoreError> {
+        let name = |Access { address, .. }: &Access| format!("{}:{}", address.host, address.port);
+        for server in servers {
+            let etcd = Connection::open_without_timeout(server).await;
+            let failed =
+                |error| StoreError::Connection { server: name(server), source: std::io::Error::other(error) };
+            let etcd = etcd.map_err(failed)?;
             let status = etcd.call(StatusRequest::default()).await?;
             if status.leader != 0 && status.leader == status.header.member_id {
                 return Ok(Self(etcd));
             }
         }
-        Err(StoreError::NoLeader(endpoints.to_vec()))
+        Err(StoreError::NoLeader(servers.iter().map(name).collect()))
     }
 
     /// Sets `key` to `value`, durably on a majority. Returns the revision.

@@ -22,7 +22,7 @@ use tokio_rustls::TlsConnector;
 use super::access::{Access, User};
 
 /// For the DNS lookup, TCP and TLS together.
-pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// A larger response fails with [`ErrorCode::ResourceExhausted`]. The list of a million leases fits, and so does a
 /// value of 32 MiB.
@@ -32,11 +32,18 @@ pub(crate) type WatchResponses = BoxStream<'static, Result<WatchResponse, Connec
 
 /// Clones share the connection.
 #[derive(Clone)]
-pub(crate) struct Connection(pub(crate) Grpc);
+pub(crate) struct Connection(Grpc);
 
 impl Connection {
     /// Connects and logs in. If the server cannot be reached, the code is [`ErrorCode::Unavailable`].
     pub(crate) async fn open(access: &Access) -> Result<Self, ConnectError> {
+        let Self(mut grpc) = Self::open_without_timeout(access).await?;
+        grpc.config = grpc.config.with_default_timeout(REQUEST_TIMEOUT);
+        Ok(Self(grpc))
+    }
+
+    /// Like [`Self::open`], for calls that may take any time.
+    pub(crate) async fn open_without_timeout(access: &Access) -> Result<Self, ConnectError> {
         let mut etcd = tokio::time::timeout(CONNECT_TIMEOUT, Self::connect(access))
             .await
             .map_err(|_| {
@@ -52,9 +59,7 @@ impl Connection {
     }
 
     async fn connect(Access { address, tls, .. }: &Access) -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let config = ClientConfig::new(address.uri.clone())
-            .with_default_timeout(REQUEST_TIMEOUT)
-            .with_default_max_message_size(RESPONSE_BYTES_MAX);
+        let config = ClientConfig::new(address.uri.clone()).with_default_max_message_size(RESPONSE_BYTES_MAX);
         let tcp = TcpStream::connect(&*look_up(&address.host, address.port).await?).await?;
         tcp.set_nodelay(true)?;
         let Some(tls) = tls else { return Ok(Self(Grpc::over(Box::new(tcp), config).await?)) };
@@ -66,7 +71,7 @@ impl Connection {
     /// The user's token; `None` if the server has authentication disabled.
     async fn log_in(&self, user: &User) -> Result<Option<HeaderValue>, ConnectError> {
         let request = AuthenticateRequest { name: user.name.clone(), password: user.password.clone() };
-        match self.call(request).await {
+        match self.call_with(request, CallOptions::default().with_timeout(REQUEST_TIMEOUT)).await {
             Ok(response) => HeaderValue::try_from(response.token)
                 .map(Some)
                 .map_err(|_| ConnectError::internal("the token has invalid characters")),
@@ -77,7 +82,15 @@ impl Connection {
 
     /// Calls the method that takes `request`.
     pub(crate) async fn call<R: Unary>(&self, request: R) -> Result<R::Response, ConnectError> {
-        let (_, response) = self.0.unary(R::PATH, request.encode_to_bytes(), CallOptions::default()).await?;
+        self.call_with(request, CallOptions::default()).await
+    }
+
+    async fn call_with<R: Unary>(
+        &self,
+        request: R,
+        options: CallOptions,
+    ) -> Result<R::Response, ConnectError> {
+        let (_, response) = self.0.unary(R::PATH, request.encode_to_bytes(), options).await?;
         Grpc::decode(response)
     }
 
