@@ -47,8 +47,8 @@ pub struct NodeConfig {
     pub engine: DiskOptions,
     /// The duration of a Raft tick.
     pub tick: Duration,
-    /// A follower starts an election if it receives nothing from a leader for a random time between this and twice this
-    /// duration.
+    /// If the leader sends nothing, the first follower starts an election after this time, and the last one after at most
+    /// twice as long.
     pub election_timeout: Duration,
     /// Interval of heartbeats.
     pub heartbeat: Duration,

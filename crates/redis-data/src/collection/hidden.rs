@@ -18,6 +18,7 @@ use raftmap_state::redis::header::Hidden;
 use super::large::Large;
 use super::ranks::LAST_POSITION;
 use super::rows::{REMOVED_MAX, after, one_step};
+use crate::memory::meter;
 use crate::source::Pairs;
 
 impl Large {
@@ -54,6 +55,9 @@ impl Large {
         let fit_one_step = seen == few.len() && seen <= REMOVED_MAX;
         if !fit_one_step {
             return self.hide(start, end);
+        }
+        if meter::expect_elements(few.len()).is_err() {
+            return 0;
         }
         self.len = self.len.saturating_sub(few.len());
         // The rows of an empty set go with its key.

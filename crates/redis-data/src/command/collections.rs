@@ -11,6 +11,7 @@ use crate::collection::{Kind, decode_score};
 use crate::draft::Draft;
 use crate::glob::matches;
 use crate::limits::ReplyLimit;
+use crate::memory::meter;
 use crate::notification::Class;
 use crate::number::format_double;
 use crate::refusal::{Refusal, SYNTAX};
@@ -180,6 +181,7 @@ pub(super) fn random(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome 
         return Err(OUT_OF_RANGE);
     }
     let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+    meter::expect_elements(wanted)?;
     let elements =
         collect(draft.reply_limit(), draft.collection(&words[0], kind)?.random(wanted, count > 0))?;
     Ok(if with_values { Reply::Pairs(pairs(kind, elements)) } else { Reply::Array(names(elements)) })
@@ -206,6 +208,8 @@ pub(super) fn scan(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome {
             return Err(SYNTAX);
         }
     }
+    // Matching can pass the whole pattern for each byte of a name.
+    meter::expect_elements(pattern.map_or(0, Bytes::len))?;
     let (next, elements) = draft.collection(&words[0], kind)?.page(cursor, count.min(COUNT_MAX));
     let mut page = Vec::new();
     for (name, value) in

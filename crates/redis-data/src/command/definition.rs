@@ -135,7 +135,8 @@ impl Command {
                 CHANGED_KEY_BYTES * if names_entries { words.len() } else { self.keys.of(words).count() },
             )?;
         }
-        if self.reach == Reach::Whole && !self.keys.of(words).all(|key| draft.is_stored_small(key)) {
+        meter::expect_elements(words.len())?;
+        if self.reach == Reach::Whole && !self.keys.of(words).all(|key| draft.is_small(key)) {
             meter::need_thread()?;
         }
         draft.run_command(counted, words, run)

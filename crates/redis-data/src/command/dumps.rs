@@ -133,6 +133,7 @@ fn decode(draft: &mut Draft, payload: &[u8]) -> Result<Value, Refusal> {
     })?;
     limits.check_value(largest_value(&value))?;
     let (elements, bytes) = value.size();
+    meter::expect_elements(elements)?;
     draft.reserve(0, bytes)?;
     limits
         .check_held(bytes + elements * ELEMENT_BYTES_MIN, false)

@@ -9,6 +9,7 @@ use super::words::{is, wrong_number};
 use crate::collection::Kind::SortedSet;
 use crate::collection::{Collection, LAST_POSITION, decode_score, encode_score};
 use crate::draft::Draft;
+use crate::memory::meter;
 use crate::notification::Class;
 use crate::number::parse_double;
 use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX};
@@ -140,6 +141,8 @@ pub(super) fn rank(draft: &mut Draft, words: &[Bytes], reverse: bool) -> Outcome
 
 /// Removes and returns the members with the lowest scores, or with the highest.
 fn pop_end(draft: &mut Draft, key: &Bytes, count: usize, highest: bool) -> Result<Elements, Refusal> {
+    // Before the set is loaded, since a discarded draft loses its kept ranks.
+    meter::expect_elements(count)?;
     let (mut page, may_hide) = (Page::of_reply(draft.limits()), draft.check_queues().is_ok());
     let wanted = draft.collection(key, SortedSet)?.range((&[], LAST_POSITION), highest, 0).take(count);
     let popped: Elements = wanted.take_while(|(member, _)| page.admits(member.len())).collect();

@@ -65,12 +65,16 @@ impl Draft {
         }
     }
 
-    /// Whether a key was absent or small before this draft. The transaction does not depend on that.
-    pub(crate) fn is_stored_small(&self, key: &Bytes) -> bool {
-        self.source.head(self.database, key).is_none_or(|head| {
-            let bytes = head.unread.map_or(head.record.value.len(), |unread| unread.bytes());
-            head.elements.is_none() && bytes <= SMALL_VALUE_BYTES_MAX
-        })
+    /// Whether a key is absent or small. The transaction does not depend on that.
+    pub(crate) fn is_small(&self, key: &Bytes) -> bool {
+        let bytes = match self.slots.get(key).and_then(|slot| slot.now.as_ref()) {
+            Some(current) => current.content.bytes_without_rows(),
+            None => self.source.head(self.database, key).map_or(Some(0), |head| {
+                let bytes = head.unread.map_or(head.record.value.len(), |unread| unread.bytes());
+                head.elements.is_none().then_some(bytes)
+            }),
+        };
+        bytes.is_some_and(|bytes| bytes <= SMALL_VALUE_BYTES_MAX)
     }
 
     /// Counts elements that the command adds, but that are not among its arguments. Fails before they take much time or

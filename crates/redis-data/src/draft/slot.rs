@@ -107,6 +107,16 @@ impl Content {
         }
     }
 
+    /// About its size. `None` if it has rows.
+    pub(super) fn bytes_without_rows(&self) -> Option<usize> {
+        match self {
+            Self::Unread(_, None, unread) => Some(unread.bytes()),
+            Self::Value(value, None) => Some(value.len()),
+            Self::Structure(structure) => (!structure.has_rows()).then(|| structure.held_bytes()),
+            Self::Unread(..) | Self::Value(..) | Self::Changes(..) => None,
+        }
+    }
+
     fn due_ms(&self) -> Option<u64> {
         match self {
             Self::Unread(value, ..) | Self::Value(value, _) | Self::Changes(value, _) => due_ms(value),

@@ -142,6 +142,11 @@ pub fn need_thread() -> Result<(), Refusal> {
     check()
 }
 
+/// Like [`need_thread`], if so many elements are too many to handle in place.
+pub(crate) fn expect_elements(count: usize) -> Result<(), Refusal> {
+    if count > IN_PLACE_ELEMENTS_MAX { need_thread() } else { Ok(()) }
+}
+
 /// Whether anything since the last call could not have run in place.
 pub fn take_thread_need() -> bool {
     METER.with_borrow_mut(|meter| std::mem::take(&mut meter.has_needed_thread))

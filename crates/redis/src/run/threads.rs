@@ -48,7 +48,9 @@ pub(super) async fn run(
     // Scripts, listings and large units may take very long, so they do not use the threads of reads.
     let _permit = runner.script_threads.acquire().await.expect("it is never closed");
     let ((sender, executed), port, node) = (oneshot::channel(), port(), map.node.clone());
-    let run = move || node.read_timed(|| execution.run(&units, draft, Some(HostedInterpreter::new(port))));
+    let run = move || execution.run(&units, draft, Some(HostedInterpreter::new(port)));
+    // Most of a long run is no wait for the disk. But if only scripts run, they must show when the disk is no longer needed.
+    let run = move || if node.reads_in_place(0) { run() } else { node.read_timed(run) };
     // The client may have disconnected.
     script::spawn(run, |executed| drop(sender.send(executed)));
     executed.await.map_err(|_| MapError::Invalid(Refusal::new("ERR the script or command failed")))

@@ -180,7 +180,7 @@ impl Stream {
         // Whichever side is shorter is counted.
         let (mut before, mut kept) = (self.ids(0..=id - 1, false), self.ids(id..=StreamId::MAX, false));
         for counted in 0..limit {
-            if before.next().is_none() || (counted == REMOVED_MAX && meter::need_thread().is_err()) {
+            if before.next().is_none() || meter::expect_elements(counted).is_err() {
                 return counted;
             }
             if kept.next().is_none() {
@@ -192,13 +192,14 @@ impl Stream {
 
     /// Removes so many of the first entries, which must exist.
     pub(crate) fn trim(&mut self, count: usize) {
+        if meter::expect_elements(count).is_err() {
+            return;
+        }
         let (all, kept) = (0..=StreamId::MAX, self.head.len.saturating_sub(count));
         let next = if count <= REMOVED_MAX {
             let ids: Vec<_> = self.ids(all, false).take(count + 1).collect();
             ids.iter().take(count).for_each(|id| self.rows.remove(row(*id)));
             ids.get(count).copied()
-        } else if meter::need_thread().is_err() {
-            return;
         } else {
             let next = match kept {
                 0 => None,
