@@ -77,8 +77,8 @@ pub(crate) struct Serve {
     #[command(flatten)]
     redis_access: RedisAccessArgs,
 
-    /// Client port: where to listen for clients [default: its client address; for a host name its port on all addresses, or
-    /// on loopback if that is all the name means]
+    /// Client port: where to listen for clients [default: its client address. With a host name, it listens on all
+    /// interfaces, or only on loopback for a name such as localhost]
     #[arg(long, value_name = "IP:PORT", help_heading = "Addresses")]
     client_listen: Option<SocketAddr>,
 

@@ -14,11 +14,11 @@ pub(crate) struct RedisLimitArgs {
     #[arg(long, value_name = "BYTES", help_heading = "Limits")]
     redis_value_bytes_max: Option<usize>,
 
-    /// Maximum size of what a Redis command, script or transaction writes, in bytes (redis-value-bytes-max to 268435456); use the same value on all servers [default: 67108864, or a quarter below 768 MiB of memory]
+    /// Maximum size of what a Redis command, script or transaction writes, in bytes (redis-value-bytes-max to 268435456); use the same value on all servers [default: 67108864, or a quarter of that with less than 768 MiB of memory]
     #[arg(long, value_name = "BYTES", help_heading = "Limits")]
     redis_write_bytes_max: Option<usize>,
 
-    /// Maximum number of keys that a Redis command, script or transaction reads or writes (1 to 4000000); use the same value on all servers [default: 1000000, or a quarter below 768 MiB of memory]
+    /// Maximum number of keys that a Redis command, script or transaction reads or writes (1 to 4000000); use the same value on all servers [default: 1000000, or a quarter of that with less than 768 MiB of memory]
     #[arg(long, value_name = "COUNT", help_heading = "Limits")]
     redis_write_keys_max: Option<usize>,
 }
