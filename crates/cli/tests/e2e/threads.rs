@@ -64,7 +64,7 @@ const SCRIPT: &str = "EVAL \"local runs = redis.call('INCR', 'runs') redis.call(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_short_script_wakes_no_thread_and_runs_once_even_if_it_turns_out_long() {
-    let world = World::start_with(&[&ARGUMENTS[..], &["--cores=2"]].concat()).await;
+    let mut world = World::start_with(&[&ARGUMENTS[..], &["--cores=2"]].concat()).await;
     let leader = world.leader().await.unwrap();
     let (mut client, pid) = (Redis::connect(&world, leader).await.unwrap(), world.pid(leader).unwrap());
     let items: Vec<_> = (0..300).map(|item| item.to_string()).collect();
