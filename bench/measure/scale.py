@@ -16,7 +16,7 @@ class Scale:
     warm_up: int
     #: Divides the numbers of keys, watches and jobs.
     divisor: int
-    #: How often a round repeats each fault of the leader. Election timeouts are random, so one says little.
+    #: How often a round repeats each fault of the leader. etcd's timeout is random, so one says little.
     faults: int
 
     def first(self) -> list[Word]:
