@@ -368,7 +368,7 @@ fn encoding_at_the_limit_of_memory_does_not_panic() {
     // Without a budget, nothing stops the script before its allocations fail.
     let (sender, result) = mpsc::channel();
     let run = move || engine().unwrap().load(code).exec().map_err(|error| error.to_string());
-    spawn(run, move |result| sender.send(result).unwrap());
+    spawn(move || on_large_stack(run).unwrap(), move |result| sender.send(result).unwrap());
     let result = result.recv().unwrap();
     assert!(result.as_ref().err().is_none_or(|error| error.contains("not enough memory")), "{result:?}");
 }
