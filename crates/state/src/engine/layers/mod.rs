@@ -9,5 +9,6 @@ mod history_rows;
 mod layer_range;
 pub(super) mod live_range;
 pub(super) mod recent;
+mod row_key;
 mod sorted_batch;
 mod stretches;

@@ -15,12 +15,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, We
 use std::time::Instant;
 
 use bytes::Bytes;
-use byteview::ByteView;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::RawEntryApiV1;
 
 use super::history_rows::{HistoryRow, HistoryRows};
+use super::row_key::RowKey;
 use super::sorted_batch::SortedBatch;
 use super::stretches::{KeyRange, Sequence, Stretches};
 use crate::engine::RowChange;
@@ -82,10 +82,10 @@ pub(crate) struct Layer {
 
 #[derive(Debug, Default)]
 struct Rows {
-    /// Rows are never removed, so each keeps its index. Short keys are stored inline.
-    by_key: IndexMap<ByteView, Versions, RandomState>,
+    /// Rows are never removed, so each keeps its index.
+    by_key: IndexMap<RowKey, Versions, RandomState>,
     /// The indexes of the rows that have a value for any view, sorted by key. Updating a row does not need this map.
-    in_order: BTreeMap<ByteView, usize>,
+    in_order: BTreeMap<RowKey, usize>,
     /// The indexes of removed rows that were still in `in_order` for an open view.
     lingering: VecDeque<usize>,
     /// Where the layer lists only dead rows: lingering ones, and those that a later layer has removed.
@@ -414,7 +414,7 @@ impl Rows {
         self.has_removals |= value.is_none();
         let Some(index) = index else {
             self.bytes += key.len() + ROW_OVERHEAD_BYTES;
-            let key = ByteView::from(key);
+            let key = RowKey::from(key);
             let now = Version { since, value: value.map(Bytes::copy_from_slice) };
             let versions = Versions { now, before: Vec::new(), began_with_value: value.is_some() };
             let (index, _) = self.by_key.insert_full(key.clone(), versions);
@@ -454,12 +454,12 @@ impl Rows {
         }
     }
 
-    fn key_at(&self, index: usize) -> ByteView {
+    fn key_at(&self, index: usize) -> RowKey {
         self.by_key.get_index(index).expect("rows keep their indexes").0.clone()
     }
 
     /// Puts a row that has got a value into the order.
-    fn list(&mut self, key: ByteView, index: usize) {
+    fn list(&mut self, key: RowKey, index: usize) {
         self.dead.get_mut().unwrap_or_else(PoisonError::into_inner).split_at(&key);
         self.in_order.insert(key, index);
     }
