@@ -31,7 +31,7 @@ pub struct ReplicaConfig {
     /// followers sync the other. One, or more than two, were slower in `raftmap bench`.
     pub batches_max: usize,
     /// With at least this many concurrent requests, each waits up to 2 ms for others to share a batch. With 64
-    /// clients of the Redis protocol, this gave about a quarter more `SET` per second.
+    /// clients of the Redis protocol, this gave about a quarter more `SET` per second. On a slow disk, fewer writes wait, too.
     pub concurrent_requests_min: usize,
     /// The maximum size of keys and values in a batch.
     pub batch_bytes_max: usize,

@@ -138,6 +138,11 @@ impl Batches {
             .filter(move |batch| self.is_distant && batch.synced_ms.is_some_and(is_on_time))
     }
 
+    /// For how long a batch holds up the next one at least, because of syncs. Between distant servers, batches overlap.
+    pub(crate) fn sync_ms(&self) -> u64 {
+        self.commit_time.ms().min(self.sync_time.ms()).filter(|_| !self.is_distant).unwrap_or(0)
+    }
+
     fn distance_ms(&self) -> u64 {
         let times = self.commit_time.ms().zip(self.sync_time.ms());
         times.map_or(0, |(commit_ms, sync_ms)| commit_ms.saturating_sub(sync_ms))
@@ -198,6 +203,17 @@ mod tests {
         assert_eq!([false, true].map(|is_large| batches.have_room(is_large, 100)), [false, true]);
         propose_and_sync(&mut batches, 3, 1, 100);
         assert!(!batches.have_room(true, 100));
+    }
+
+    #[test]
+    fn syncs_hold_up_batches_only_if_a_near_quorum_waits_for_them() {
+        let mut batches = measured(4, 5);
+        assert_eq!(batches.sync_ms(), 0);
+        batches.set_distant(false);
+        assert_eq!(batches.sync_ms(), 4);
+        batches.proposed(LogIndex(2), 1, 1, 100);
+        batches.advance(COMMITTED, LogIndex(2), 101);
+        assert_eq!(batches.sync_ms(), 1, "the followers have faster disks");
     }
 
     #[test]

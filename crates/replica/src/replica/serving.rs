@@ -275,6 +275,7 @@ impl Replica {
         let (raft, round_trips) = (&self.raft, &self.round_trips);
         let is_near = |id| id == raft.id() || round_trips.is_near(id, now.monotonic_ms);
         self.batches.set_distant(!raft.membership().is_quorum(is_near));
+        self.gathering_writes.set_sync_ms(self.batches.sync_ms());
         let watched = |id| round_trips.ms(id).filter(|_| raft.is_subscriber(id));
         self.pacing.tick(self.view.applied, watched, now.monotonic_ms);
     }
