@@ -1,4 +1,4 @@
-//! The memory allocator, and its settings for a server with little memory.
+//! The memory allocator, and its settings for a server.
 
 use std::env;
 use std::os::unix::process::CommandExt;
@@ -9,11 +9,11 @@ use std::process::Command;
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// By default, the allocator uses huge pages, and keeps freed memory for a second. That is faster, but under load it holds
-/// about as much again as the server uses, and more the longer the load lasts.
+/// By default, the allocator keeps freed memory for a second. That is faster, but under load it can hold about as much
+/// again as the server uses.
 fn frugal_settings(limit_bytes: usize) -> &'static [(&'static str, &'static str)] {
     match limit_bytes >> 20 {
-        ..768 => &[("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE_DELAY", "0")],
+        ..768 => &[("MIMALLOC_PURGE_DELAY", "0")],
         768..2048 => &[("MIMALLOC_PURGE_DELAY", "20")],
         _ => &[],
     }
@@ -25,7 +25,12 @@ fn frugal_settings(limit_bytes: usize) -> &'static [(&'static str, &'static str)
 /// Call it before anything is read from a pipe.
 pub(crate) fn adapt_to_memory() {
     let is_server = env::args_os().take(2).any(|word| Path::new(&word).ends_with("etcd") || word == "serve");
-    let settings = if is_server { frugal_settings(raftmap::memory::limit_bytes()) } else { &[] };
+    if !is_server {
+        return;
+    }
+    // Huge pages make no request measurably faster, and under load the server would need a quarter more memory.
+    raftmap_os::memory::refuse_huge_pages();
+    let settings = frugal_settings(raftmap::memory::limit_bytes());
     let missing: Vec<_> = settings.iter().copied().filter(|(name, _)| env::var_os(name).is_none()).collect();
     if missing.is_empty() {
         return;

@@ -64,7 +64,7 @@ async fn only_a_server_with_little_memory_makes_its_allocator_return_memory_at_o
         let status = std::fs::read_to_string(format!("/proc/{}/status", world.pid(id).unwrap())).unwrap();
         let variables = std::fs::read_to_string(format!("/proc/{}/environ", world.pid(id).unwrap())).unwrap();
         assert_eq!(variables.contains("MIMALLOC_PURGE_DELAY=0"), is_frugal);
-        assert!(!is_frugal || status.contains("THP_enabled:\t0"), "{status}");
+        assert!(cfg!(feature = "portable") || status.contains("THP_enabled:\t0"), "{status}");
         world.stop(id).await.unwrap();
     }
 }

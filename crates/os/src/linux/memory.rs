@@ -23,6 +23,11 @@ pub fn usage(pid: u32) -> Option<MemoryUsage> {
     usage_in(&format!("/proc/{pid}/status"))
 }
 
+/// Gives this process and its children only ordinary pages from now on, if the system allows that.
+pub fn refuse_huge_pages() {
+    let _refused = nix::sys::prctl::set_thp_disable(true);
+}
+
 fn usage_in(file: &str) -> Option<MemoryUsage> {
     let status = read_to_string(file).ok()?;
     let bytes = |name| Some(status.split_once(name)?.1.split_whitespace().next()?.parse::<u64>().ok()? << 10);

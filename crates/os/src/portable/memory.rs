@@ -25,3 +25,6 @@ pub fn usage(pid: u32) -> Option<MemoryUsage> {
     let bytes = processes::one(pid, ProcessRefreshKind::nothing().with_memory(), Process::memory)?;
     Some(MemoryUsage { resident_bytes: bytes, anonymous_bytes: bytes })
 }
+
+/// Does nothing: the system chooses the size of pages.
+pub fn refuse_huge_pages() {}
