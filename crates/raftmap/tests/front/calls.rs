@@ -1,7 +1,7 @@
 //! Every call, in every protocol.
 
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use connectrpc::client::CallOptions;
@@ -100,6 +100,22 @@ async fn use_every_call(server: &TestServer, clients: &Clients) {
     let late = soon(map.get_with_options(get(&["a"]), options)).await;
     server.node.release();
     assert_eq!(late.unwrap_err().code, ErrorCode::DeadlineExceeded);
+}
+
+#[tokio::test]
+async fn members_waits_for_a_cluster_that_has_a_leader_but_is_not_ready_yet() {
+    let server = TestServer::open().await;
+    let clients = server.clients("client", Protocol::Grpc).await;
+    server.node.ready.send_replace(false);
+    let began = Instant::now();
+    let becomes_ready = async {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        server.node.ready.send_replace(true);
+    };
+    let (response, ()) =
+        tokio::join!(soon(clients.cluster.members(v1::MembersRequest::default())), becomes_ready);
+    let is_unknown = response.unwrap().headers().contains_key(raftmap_client::CLUSTER_HEADER);
+    assert!(!is_unknown || began.elapsed() >= Duration::from_millis(700), "it gave up early");
 }
 
 #[tokio::test]

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use http::{HeaderMap, HeaderValue};
 use raftmap_client::{CLUSTER_HEADER, ReportedIdentity};
+use tokio::time::timeout_at;
 
 use crate::api::{Call, Code, Failure, ReadAndWrite};
 
@@ -14,7 +15,7 @@ pub(crate) const MEMBERS: &str = "raftmap.v1.Cluster/Members";
 /// These calls must also work on a server without data.
 const DIAGNOSES: [&str; 2] = ["raftmap.v1.Cluster/Status", "raftmap.v1.Console/Overview"];
 
-/// How long [`MEMBERS`] waits for the confirmation that the cluster has no identity. It must be enough for
+/// How long [`MEMBERS`] waits for the identity, or for the confirmation that there is none. It must be enough for
 /// distant servers: their clients ask again and again until they know.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(700);
 
@@ -42,11 +43,28 @@ impl<N: ReadAndWrite> ClusterCheck<N> {
         Box::pin(self.node.confirm_read(Call { request_id: String::new(), deadline, trace: None })).await
     }
 
+    /// Waits only if there is a leader. A new cluster then gets its identity in a moment, and takes writes right after
+    /// that: a client that was told `unknown` would hold locks in a cluster that it cannot recognize.
+    async fn becomes_ready(&self, deadline: Instant) -> bool {
+        let mut readiness = self.node.readiness();
+        if *readiness.borrow() {
+            return true;
+        }
+        let members = self.node.members(Call { request_id: String::new(), deadline, trace: None }).await;
+        members.is_ok_and(|response| response.members.iter().any(|member| member.leader))
+            && matches!(
+                timeout_at(deadline.into(), readiness.wait_for(|is_ready| *is_ready)).await,
+                Ok(Ok(_))
+            )
+    }
+
     /// The header for the response to [`MEMBERS`].
     pub(crate) async fn report(&self, deadline: Instant) -> Option<HeaderValue> {
-        let (is_ready, now) = (*self.node.readiness().borrow(), Instant::now());
+        let now = Instant::now();
         let until = now + CONFIRM_TIMEOUT.min(deadline.saturating_duration_since(now) / 2);
-        let is_confirmed = self.known().is_none() && is_ready && self.catch_up(until).await.is_ok();
+        let is_confirmed = self.known().is_none()
+            && Box::pin(self.becomes_ready(until)).await
+            && self.catch_up(until).await.is_ok();
         let otherwise = if is_confirmed { ReportedIdentity::Absent } else { ReportedIdentity::Unknown };
         self.known().cloned().or_else(|| otherwise.to_header())
     }
