@@ -197,7 +197,8 @@ pub(super) mod tests {
     /// A deadline that only a failed test reaches.
     pub(in crate::node) const LONG: Duration = Duration::from_secs(60);
 
-    /// Starts a cluster of one server, and waits until it leads with the latest feature level.
+    /// Starts a cluster of one server, and waits until it leads with the latest feature level, and has no entries of its
+    /// own left to write.
     pub(in crate::node) async fn start() -> (TempDir, Node, Client) {
         let folder = tempfile::tempdir().unwrap();
         let address = free_loopback_addresses(1).unwrap()[0];
@@ -209,6 +210,7 @@ pub(super) mod tests {
         let client = node.client();
         client.put("key", "1").timeout(LONG).await.unwrap();
         until(|| node.feature_level() == LEVEL).await;
+        until(|| !node.shared.state.get().reader.members().unwrap().is_empty()).await;
         (folder, node, client)
     }
 
