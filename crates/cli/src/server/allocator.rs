@@ -28,7 +28,7 @@ pub(crate) fn adapt_to_memory() {
     if !is_server {
         return;
     }
-    // Huge pages make no request measurably faster, and under load the server would need a quarter more memory.
+    // Under the load of Kubernetes, huge pages take a quarter more memory, and the rates are the same.
     raftmap_os::memory::refuse_huge_pages();
     let settings = frugal_settings(raftmap::memory::limit_bytes());
     let missing: Vec<_> = settings.iter().copied().filter(|(name, _)| env::var_os(name).is_none()).collect();
