@@ -1,6 +1,7 @@
 """The command line, and the order of the measurements."""
 
 import hashlib
+import os
 import re
 import shutil
 import subprocess
@@ -110,6 +111,8 @@ def obstacle(measurement: Measurement, options: Namespace) -> str | None:
     """Why it cannot run with these options."""
     if (measurement.conditions.delay_ms or measurement.conditions.sync_ms) and options.hosts:
         return "it adds a known delay to servers on one machine, so it does not run with --hosts"
+    if measurement.conditions.sync_ms and not (os.geteuid() == 0 and Path("/dev/fuse").exists()):
+        return "its slow disk needs root and /dev/fuse"
     if "plain" in measurement.stores and not options.plain:
         return "it needs --plain"
     return None

@@ -93,10 +93,13 @@ def with_tls(store: Store, scale: Scale) -> Figures:
 
 def with_slow_syncs(store: Store, scale: Scale) -> Figures:
     store.bench(*clients(store, 256), *scale.first())
-    return {
+    figures = {
         f"slow-put-{count}": store.bench(*clients(store, count), *scale.next())["puts"]["per_second"]
         for count in (1, 8, 256)
     }
+    if figures["slow-put-1"] * store.conditions.sync_ms > 1000:
+        raise Failure(f"one client made {figures['slow-put-1']:.0f} puts a second, so the syncs were not delayed")
+    return figures
 
 
 def size(value_bytes: int, store: Store, scale: Scale) -> Figures:

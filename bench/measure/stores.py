@@ -58,7 +58,7 @@ class Store(ABC):
         """The server that takes writes."""
 
     def create(self, n: int) -> None:
-        self.hosts[n].run(f"rm -rf data/{n} data/{n}.log && mkdir -p data/{n}")
+        self.hosts[n].run(f"rm -rf data/{n} data/{n}.* && mkdir -p data/{n}")
 
     def create_certificates(self) -> None:
         shutil.rmtree(self.certs, ignore_errors=True)
@@ -77,12 +77,11 @@ class Store(ABC):
         variables = [f"ETCDCTL_{name}={self.certs / file}" for name, file in files.items()]
         return run("env", f"RAFTMAP_CERTS={self.certs}", *variables, *words)
 
-    def slow_syncs(self) -> list[Word]:
-        """Precedes a server's command. etcd does not use the C library, so a preloaded one would not delay it."""
+    def slow_syncs(self, n: int) -> list[Word]:
+        """Precedes a server's command."""
         if not self.conditions.sync_ms:
             return []
-        inject = f"inject=fsync,fdatasync:delay_exit={self.conditions.sync_ms * 1000}"
-        return ["strace", "-Df", "--seccomp-bpf", "-o", "/dev/null", "-e", "trace=fsync,fdatasync", "-e", inject]
+        return ["unshare", "--mount", "bin/bench-tool", "slow", f"data/{n}", f"{self.conditions.sync_ms}ms"]
 
     def port(self, n: int, last_digit: int) -> str:
         return f"{self.hosts[n].address}:{21800 + 1000 * n + last_digit}"
@@ -131,7 +130,7 @@ class Store(ABC):
         """Starts the servers that do not run, and waits until a write succeeds."""
         for n, host in enumerate(self.hosts):
             if n not in self.servers:
-                self.servers[n] = Server(host, f"data/{n}.log", [*self.slow_syncs(), *self.command(n)])
+                self.servers[n] = Server(host, f"data/{n}.log", [*self.slow_syncs(n), *self.command(n)])
         began = time.monotonic()
         while True:
             try:

@@ -6,6 +6,7 @@
 //	bench-tool ping DELAY                 print the median round trip through such a relay, in ms
 //	bench-tool lock FOLDER                keep its files in the page cache, until killed
 //	bench-tool cpu PID                    print the CPU time of a process, in seconds
+//	bench-tool slow FOLDER DELAY WORD...  run a command, and add DELAY to its syncs in FOLDER
 package main
 
 import (
@@ -32,6 +33,10 @@ func main() {
 		log.Fatal(keepLocked(os.Args[2]))
 	case is("cpu", 1):
 		fmt.Println(cpuTime(must(strconv.Atoi(os.Args[2]))).Seconds())
+	case len(os.Args) > 4 && os.Args[1] == "slow":
+		if err := withSlowSyncs(os.Args[2], must(time.ParseDuration(os.Args[3])), os.Args[4:]); err != nil {
+			log.Fatal(err)
+		}
 	default:
 		log.Fatal("invalid arguments: see bench/tool/main.go")
 	}
