@@ -144,10 +144,8 @@ impl Rig {
             }
             Class::Partition => self.links.isolate(id)?,
             Class::OneWay => {
-                let others: Vec<NodeId> =
-                    self.cluster.ids().into_iter().filter(|other| *other != id).collect();
-                if !others.is_empty() {
-                    self.links.mute(id, pick(random, &others))?;
+                if let Some(receiver) = self.receiver(fault, id) {
+                    self.links.mute(id, receiver)?;
                 }
             }
             Class::SlowLinks => {
@@ -185,6 +183,12 @@ impl Rig {
             Class::Members | Class::Twins => {}
         }
         Ok(())
+    }
+
+    /// The server that does not get the messages of `sender`, if the fault is one-way.
+    pub(crate) fn receiver(&self, fault: &Fault, sender: NodeId) -> Option<NodeId> {
+        let others: Vec<NodeId> = self.cluster.ids().into_iter().filter(|id| *id != sender).collect();
+        (fault.class == Class::OneWay && !others.is_empty()).then(|| pick(fault.random, &others))
     }
 
     /// The affected servers that are still members, since some may have been removed.

@@ -389,7 +389,7 @@ impl<'a> Run<'a> {
                     None => {
                         let (_, fault, ids) = active.remove(0);
                         if let ([_], [faulty]) = (faults, &ids[..]) {
-                            unequal::check(&mut self.rig, fault.class, *faulty).await?;
+                            unequal::check(&mut self.rig, fault, *faulty).await?;
                         }
                         self.rig.end_fault(fault, &ids)?;
                         self.reapply(&active)?;

@@ -3,12 +3,13 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftmap_client::Error;
+use raftmap::local_cluster::{CLIENT, LocalClusterError};
+use raftmap_client::{Client, Error};
 use raftmap_raft::NodeId;
 use tokio::time::sleep;
 
 use crate::error::{Failure, machine_error};
-use crate::nemesis::Class;
+use crate::nemesis::{Class, Fault};
 use crate::processes::memory_kib;
 use crate::rig::Rig;
 
@@ -18,14 +19,20 @@ const KEY: &str = "healthy-majority";
 const BACKLOG_MIB: u64 = 256;
 const GROWTH_MIB_MAX: u64 = BACKLOG_MIB / 2;
 
-pub(crate) async fn check(rig: &mut Rig, class: Class, faulty: NodeId) -> Result<(), Failure> {
+pub(crate) async fn check(rig: &mut Rig, fault: &Fault, faulty: NodeId) -> Result<(), Failure> {
     let others: Vec<NodeId> = rig.cluster.ids().into_iter().filter(|id| *id != faulty).collect();
     // One of two servers is no majority.
-    let [healthy, _, ..] = others[..] else { return Ok(()) };
-    let client = rig.cluster.client_of(healthy).await?;
-    serves(|| client.put(KEY, "")).await?;
-    serves(|| client.get(KEY)).await?;
-    if !matches!(class, Class::SlowApplying | Class::SmallDisk) {
+    let [first, second, ..] = others[..] else { return Ok(()) };
+    // A link has two ends. The receiver may not hear the leader: then its clients must find the majority.
+    let receiver = rig.receiver(fault, faulty);
+    if let Some(receiver) = receiver {
+        let address = rig.cluster.addresses(receiver)?.client_address;
+        let connecting = Client::connect([address], rig.cluster.tls(CLIENT)?);
+        writes_and_reads(&connecting.await.map_err(LocalClusterError::from)?).await?;
+    }
+    let client = rig.cluster.client_of(if receiver == Some(first) { second } else { first }).await?;
+    writes_and_reads(&client).await?;
+    if !matches!(fault.class, Class::SlowApplying | Class::SmallDisk) {
         return Ok(());
     }
     let mut memory_mib = || -> Result<u64, Failure> {
@@ -42,6 +49,11 @@ pub(crate) async fn check(rig: &mut Rig, class: Class, faulty: NodeId) -> Result
         }
     }
     serves(|| client.put(KEY, "")).await
+}
+
+async fn writes_and_reads(client: &Client) -> Result<(), Failure> {
+    serves(|| client.put(KEY, "")).await?;
+    serves(|| client.get(KEY)).await
 }
 
 async fn serves<T, C: IntoFuture<Output = Result<T, Error>>>(call: impl Fn() -> C) -> Result<(), Failure> {
