@@ -244,6 +244,8 @@ class Etcd(Store):
         client, peer = f"{scheme}://{self.address(n)}", f"{scheme}://{self.port(n, 2)}"
         files = {"cert": f"node-{n + 1}.pem", "key": f"node-{n + 1}.key", "trusted-ca": "ca.pem"}
         tls = [f"--{side}{name}-file=data/certs/{file}" for side in ("", "peer-") for name, file in files.items()]
+        # Otherwise gRPC over TLS would pass through Go's HTTP server, which is slower.
+        tls.append(f"--listen-client-http-urls=https://{self.port(n, 3)}")
         return [
             *(self.program, "--name", f"n{n}", "--data-dir", f"data/{n}", "--initial-cluster", members),
             *("--listen-client-urls", client, "--advertise-client-urls", client),
