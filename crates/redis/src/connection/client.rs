@@ -1,13 +1,10 @@
-//! `CLIENT`, `CLUSTER` and `WAIT`: commands about connections and servers.
-
-use std::time::Duration;
+//! `CLIENT` and `CLUSTER`: commands about connections and servers.
 
 use bytes::Bytes;
 use raftmap::users::Rights;
-use raftmap_redis_data::command::{Outcome, is, wrong_number};
-use raftmap_redis_data::refusal::{NO_PERMISSION, NOT_AN_INTEGER, Refusal, SYNTAX};
+use raftmap_redis_data::command::{Outcome, is};
+use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal, SYNTAX};
 use raftmap_redis_data::reply::{OK, Reply};
-use raftmap_redis_data::request::integer;
 use tokio::time::Instant;
 
 use super::Connection;
@@ -150,20 +147,5 @@ impl Connection<'_> {
             return Err(Refusal("ERR This instance has cluster support disabled".into()));
         }
         slots::cluster(words, &self.shared.server.cluster, &self.route)
-    }
-
-    /// `WAIT`: waits until this many other servers have all writes so far. Returns how many certainly have them.
-    pub(super) async fn wait(&self, words: &[Bytes]) -> Result<usize, Refusal> {
-        let [wanted, timeout_ms] = words else { return Err(wrong_number("wait")) };
-        let wanted = integer(wanted).ok_or(NOT_AN_INTEGER)?;
-        let timeout_ms =
-            integer(timeout_ms).ok_or(Refusal("ERR timeout is not an integer or out of range".into()))?;
-        let timeout_ms =
-            u32::try_from(timeout_ms).map_err(|_| Refusal("ERR timeout is negative or too large".into()))?;
-        // 0 means no limit.
-        let timeout_ms = if timeout_ms == 0 { u32::MAX } else { timeout_ms };
-        let (wanted, timeout) =
-            (usize::try_from(wanted).unwrap_or(0), Duration::from_millis(timeout_ms.into()));
-        Ok(self.shared.mesh.wait_for_copies(&self.shared.server.cluster, wanted, timeout).await)
     }
 }

@@ -7,10 +7,10 @@ use raftmap::users::Rights;
 use raftmap_redis_data::command::{ConnectionCommand, Outcome, is};
 use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal};
 use raftmap_redis_data::reply::{OK, Reply};
-use raftmap_redis_data::request::integer;
 use raftmap_redis_data::source::database_of;
 
 use super::Connection;
+use super::copies::CopiesWanted;
 use super::scripts::check_mode;
 use crate::map::scan::{self, KeyFilter};
 use crate::map::{MapError, databases};
@@ -80,15 +80,12 @@ impl Connection<'_> {
             ConnectionCommand::SUnsubscribe => Ok(self.unsubscribe(TopicKind::Shard, words)),
             ConnectionCommand::PubSub => self.about_topics(&words, &rights),
             ConnectionCommand::Role => Ok(sentinel::role(&self.shared.server)),
-            ConnectionCommand::Wait => self.wait(&words).await.map(Reply::count),
-            // Every acknowledged write is on the disks of a majority.
-            ConnectionCommand::WaitAof => match integer(&words[0]) {
-                Some(0 | 1) => self
-                    .wait(&words[1..])
-                    .await
-                    .map(|copies| Reply::Array(vec![Reply::Integer(1), Reply::count(copies)])),
-                _ => Err(Refusal("ERR value is out of range, value must between 0 and 1".into())),
-            },
+            ConnectionCommand::Wait | ConnectionCommand::WaitAof => {
+                match CopiesWanted::parse(connection_command, &words) {
+                    Ok(wanted) => Ok(wanted.wait(self.shared).await),
+                    Err(refusal) => Err(refusal),
+                }
+            }
             ConnectionCommand::Scan => match scan::parse(&words) {
                 Err(refusal) => Err(refusal),
                 Ok((cursor, count, filter)) => {

@@ -12,6 +12,7 @@ use raftmap_redis_data::request::Request;
 use raftmap_redis_data::source::{database_of, map_of_database, none_selected};
 
 use super::Connection;
+use super::copies::CopiesWanted;
 use super::pipeline::{Planned, ReplyKind};
 use crate::map::MapError;
 use crate::pubsub::TopicKind;
@@ -108,6 +109,9 @@ impl<'a> Connection<'a> {
                 };
                 Planned::Unit(Some(self.map), unit, ReplyKind::Script)
             }),
+            Run::Connection(of @ (Of::Wait | Of::WaitAof)) => {
+                CopiesWanted::parse(of, &words).map(Planned::Copies)
+            }
             Run::Connection(of) => self.run_connection_command(of, words, rights).await?.map(Planned::Reply),
         })
     }

@@ -5,6 +5,7 @@ mod blocking;
 mod client;
 mod commands;
 mod config;
+mod copies;
 mod deliveries;
 mod dispatch;
 mod gets;

@@ -5,21 +5,19 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::Bytes;
 use raftmap::front::Io;
 use raftmap::users::Rights;
-use raftmap_redis_data::command::{self, Command, Wait};
-use raftmap_redis_data::refusal::Refusal;
+use raftmap_redis_data::command::{self, Wait};
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;
 use raftmap_redis_data::topic::Audience;
-use tokio::time::timeout;
 use tracing::info;
 
 use super::asked::Asked;
-use super::deliveries::{Deliveries, Popper, client_is_gone};
+use super::copies::CopiesWanted;
+use super::deliveries::{Deliveries, Popper};
 use super::gets::Gets;
 use super::measured::Measured;
 use super::muting::is_push;
@@ -31,10 +29,6 @@ use crate::run::upkeep::Undo;
 use crate::run::{self, Origin};
 use crate::unit::{self, Task, Unit, UnitResult};
 
-/// For this long, `WAIT` holds back the replies before it. It usually ends at once, and then all share one write.
-/// That gives `SET` with `WAIT` and `WAITAOF` 1.6 times the rate.
-const SHORT_WAIT: Duration = Duration::from_millis(10);
-
 /// The result of planning a request.
 pub(super) enum Planned<'a> {
     Reply(Reply),
@@ -42,6 +36,7 @@ pub(super) enum Planned<'a> {
     Unit(Option<&'a Map>, Unit, ReplyKind),
     /// A command that may have to wait.
     Blocking(Unit, Wait),
+    Copies(CopiesWanted),
 }
 
 /// How the replies to the tasks of a unit become the reply to its request.
@@ -105,14 +100,14 @@ impl<'a> Connection<'a> {
                 self.subscribed_since = None;
             }
             self.muting.next_request();
-            let planned = match name {
-                "wait" | "waitaof" => Box::pin(self.plan_while_connected(request, found, io)).await?,
-                _ => self.plan(request, found).await,
-            };
+            let planned = self.plan(request, found).await;
             let mut asked = Asked { name, is_muted: self.muting.is_muted(), script: None };
             let waiting = match planned {
                 Ok(Planned::Reply(reply)) => Waiting::Reply(Ok(reply)),
                 Err(error) => Waiting::Reply(Err(error)),
+                Ok(Planned::Copies(wanted)) => {
+                    Waiting::Reply(Ok(Box::pin(self.wait_while_connected(wanted, io)).await?))
+                }
                 Ok(Planned::Blocking(unit, wait)) => {
                     self.flush(&mut pending, &mut measured, io).await?;
                     self.send(io).await?;
@@ -147,27 +142,6 @@ impl<'a> Connection<'a> {
             }
         }
         self.flush(&mut pending, &mut measured, io).await
-    }
-
-    /// Plans a request that can wait without a limit, unless the connection ends first. Planning it must change
-    /// nothing until it ends, because a long wait starts twice.
-    async fn plan_while_connected(
-        &mut self,
-        request: Request,
-        found: Result<&'static Command, Refusal>,
-        io: &mut Io,
-    ) -> Result<Result<Planned<'a>, MapError>, ConnectionEnd> {
-        if let Ok(planned) = timeout(SHORT_WAIT, self.plan(request.clone(), found.clone())).await {
-            return Ok(planned);
-        }
-        self.send(io).await?;
-        let killed = self.listed.entry.killed.clone();
-        tokio::select! {
-            biased;
-            planned = self.plan(request, found) => Ok(planned),
-            () = client_is_gone(io) => Err(ConnectionEnd::Unknown),
-            () = killed.cancelled() => Err(ConnectionEnd::Unknown),
-        }
     }
 
     /// Runs the pending units, and writes all pending replies.
