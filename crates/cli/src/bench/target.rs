@@ -1,5 +1,7 @@
 //! The store under test: raftmap, or another one for comparison.
 
+use std::time::Duration;
+
 use super::stores::{Etcd, Redis, RedisWrite};
 use bytes::Bytes;
 use clap::ValueEnum;
@@ -28,7 +30,11 @@ const NO_PIPELINES: &str = "this store has no pipelines";
 pub(super) enum Targets {
     Raftmap(Vec<Client>),
     Etcd(Vec<Etcd>),
-    Redis(String, RedisWrite),
+    Redis {
+        server: String,
+        write: RedisWrite,
+        timeout: Duration,
+    },
     /// The leader, in this process.
     Embedded(Node),
 }
@@ -66,11 +72,15 @@ impl Targets {
                 let servers = connect.endpoints()?.iter().map(access).collect::<Result<Vec<_>, _>>()?;
                 let mut etcds = Vec::new();
                 for _ in 0..connections {
-                    etcds.push(Etcd::connect(&servers).await.map_err(failed)?);
+                    etcds.push(Etcd::connect(&servers, connect.timeout()).await.map_err(failed)?);
                 }
                 Ok(Self::Etcd(etcds))
             }
-            Store::Redis => Ok(Self::Redis(connect.endpoints()?[0].clone(), redis_write)),
+            Store::Redis => Ok(Self::Redis {
+                server: connect.endpoints()?[0].clone(),
+                write: redis_write,
+                timeout: connect.timeout(),
+            }),
         }
     }
 
@@ -80,8 +90,8 @@ impl Targets {
             Self::Raftmap(clients) => Target::Raftmap(clients[n % clients.len()].clone()),
             Self::Etcd(etcds) => Target::Etcd(Box::new(etcds[n % etcds.len()].clone())),
             Self::Embedded(node) => Target::Embedded(node.clone()),
-            Self::Redis(server, write) => {
-                Target::Redis(Redis::connect(server, *write).await.map_err(failed)?)
+            Self::Redis { server, write, timeout } => {
+                Target::Redis(Redis::connect(server, *write, *timeout).await.map_err(failed)?)
             }
         })
     }

@@ -1,6 +1,7 @@
-//! `raftmap demo` and `raftmap bench --local`: three servers each.
+//! `raftmap demo` and `raftmap bench`.
 
 use std::io::{BufRead, BufReader};
+use std::net::TcpListener;
 use std::process::{Command, Stdio};
 
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
@@ -140,4 +141,15 @@ fn the_limits_of_a_machine_are_measured_without_a_store() {
     assert!(us("sync_us") > 0 && us("round_trip_us") > 0, "{figures}");
     assert_eq!(us("sync_and_two_round_trips_us"), us("sync_us") + 2 * us("round_trip_us"));
     assert!(us("standstill_percent") <= 100 && us("standstill_longest_us") < 3_000_000, "{figures}");
+}
+
+#[test]
+fn a_benchmark_of_a_silent_store_ends_after_the_timeout() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let address = silent.local_addr().unwrap();
+    for store in ["etcd", "redis"] {
+        let line = format!("bench --fill --keys 1 --store {store} --endpoints {address} --timeout-ms 50");
+        let error = run(raftmap().args(line.split(' '))).failure(1);
+        assert!(error.contains("no response within 50ms"), "{store}: {error}");
+    }
 }

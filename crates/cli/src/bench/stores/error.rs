@@ -9,6 +9,9 @@ pub(crate) enum StoreError {
     /// etcd returned an error, or the connection was lost.
     #[error("etcd: {0}")]
     Etcd(#[from] connectrpc::ConnectError),
+    /// A request took longer than `--timeout-ms`.
+    #[error("no response within {0:?}; --timeout-ms sets this limit")]
+    Timeout(std::time::Duration),
     /// None of the given servers is the leader.
     #[error("none of these servers is the leader: {0:?}")]
     NoLeader(Vec<String>),

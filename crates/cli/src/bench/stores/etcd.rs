@@ -1,13 +1,17 @@
 //! etcd, version 3.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use connectrpc::client::CallOptions;
 use futures::TryStreamExt;
+use raftmap_etcd_proto::Unary;
 use raftmap_etcd_proto::etcdserverpb::request_op::Request;
 use raftmap_etcd_proto::etcdserverpb::{
     LeaseGrantRequest, PutRequest, RangeRequest, RequestOp, StatusRequest, TxnRequest, WatchCreateRequest,
 };
 use raftmap_etcd_proto::v3lockpb::{LockRequest, UnlockRequest};
+use tokio::time::timeout;
 
 use super::error::StoreError;
 use crate::client::etcd::access::Access;
@@ -18,26 +22,35 @@ const LEASE_SECONDS: i64 = 3600;
 
 /// A connection to the leader of an etcd cluster. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Etcd(Connection);
+pub(crate) struct Etcd {
+    connection: Connection,
+    request_timeout: Duration,
+}
 
 impl Etcd {
     /// Connects to the leader, which must be one of `servers`.
     ///
     /// # Errors
     /// If a server cannot be reached, or none of them is the leader.
-    pub(crate) async fn connect(servers: &[Access]) -> Result<Self, StoreError> {
+    pub(crate) async fn connect(servers: &[Access], request_timeout: Duration) -> Result<Self, StoreError> {
         let name = |Access { address, .. }: &Access| format!("{}:{}", address.host, address.port);
         for server in servers {
-            let etcd = Connection::open_without_timeout(server).await;
+            let connection = Connection::open_without_timeout(server).await;
             let failed =
                 |error| StoreError::Connection { server: name(server), source: std::io::Error::other(error) };
-            let etcd = etcd.map_err(failed)?;
+            let etcd = Self { connection: connection.map_err(failed)?, request_timeout };
             let status = etcd.call(StatusRequest::default()).await?;
             if status.leader != 0 && status.leader == status.header.member_id {
-                return Ok(Self(etcd));
+                return Ok(etcd);
             }
         }
         Err(StoreError::NoLeader(servers.iter().map(name).collect()))
+    }
+
+    /// The timeout is not sent along, so that it costs the server nothing.
+    async fn call<R: Unary>(&self, request: R) -> Result<R::Response, StoreError> {
+        let response = timeout(self.request_timeout, self.connection.call(request)).await;
+        Ok(response.map_err(|_| StoreError::Timeout(self.request_timeout))??)
     }
 
     /// Sets `key` to `value`, durably on a majority. Returns the revision.
@@ -45,7 +58,7 @@ impl Etcd {
     /// # Errors
     /// If etcd returns an error or the connection is lost.
     pub(crate) async fn put(&self, key: Bytes, value: Bytes) -> Result<u64, StoreError> {
-        let answer = self.0.call(put_request(key, value)).await?;
+        let answer = self.call(put_request(key, value)).await?;
         Ok(answer.header.revision.cast_unsigned())
     }
 
@@ -55,7 +68,7 @@ impl Etcd {
     /// If etcd returns an error or the connection is lost.
     pub(crate) async fn watch(&self, key: Bytes) -> Result<EtcdWatch, StoreError> {
         let create = WatchCreateRequest { key, ..WatchCreateRequest::default() };
-        let mut watch = EtcdWatch { stream: self.0.watch(create, CallOptions::default()).await? };
+        let mut watch = EtcdWatch { stream: self.connection.watch(create, CallOptions::default()).await? };
         // The first message confirms that the watch has started.
         watch.next().await?;
         Ok(watch)
@@ -66,15 +79,15 @@ impl Etcd {
     /// # Errors
     /// If etcd returns an error or the connection is lost.
     pub(crate) async fn lease(&self) -> Result<i64, StoreError> {
-        Ok(self.0.call(LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 }).await?.id)
+        Ok(self.call(LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 }).await?.id)
     }
 
-    /// Waits for a lock. Returns the key with which to unlock it.
+    /// Waits for a lock, without a timeout. Returns the key with which to unlock it.
     ///
     /// # Errors
     /// If etcd returns an error or the connection is lost.
     pub(crate) async fn lock(&self, name: Bytes, lease: i64) -> Result<Bytes, StoreError> {
-        Ok(self.0.call(LockRequest { name, lease }).await?.key)
+        Ok(self.connection.call(LockRequest { name, lease }).await?.key)
     }
 
     /// Releases a lock.
@@ -82,7 +95,7 @@ impl Etcd {
     /// # Errors
     /// If etcd returns an error or the connection is lost.
     pub(crate) async fn unlock(&self, key: Bytes) -> Result<(), StoreError> {
-        self.0.call(UnlockRequest { key }).await?;
+        self.call(UnlockRequest { key }).await?;
         Ok(())
     }
 
@@ -91,7 +104,7 @@ impl Etcd {
     /// # Errors
     /// If etcd returns an error or the connection is lost.
     pub(crate) async fn get(&self, key: Bytes) -> Result<bool, StoreError> {
-        let found = self.0.call(RangeRequest { key, ..RangeRequest::default() }).await?;
+        let found = self.call(RangeRequest { key, ..RangeRequest::default() }).await?;
         Ok(!found.kvs.is_empty())
     }
 
@@ -102,7 +115,7 @@ impl Etcd {
     pub(crate) async fn put_many(&self, entries: Vec<(Bytes, Bytes)>) -> Result<(), StoreError> {
         let put = |(key, value)| RequestOp { request: Some(Request::RequestPut(put_request(key, value))) };
         let success = entries.into_iter().map(put).collect();
-        self.0.call(TxnRequest { success, ..TxnRequest::default() }).await?;
+        self.call(TxnRequest { success, ..TxnRequest::default() }).await?;
         Ok(())
     }
 }

@@ -1,11 +1,13 @@
 //! Puts and gets on Redis and Valkey. A put counts once the primary and a replica have synced it.
 
 use std::io;
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::ValueEnum;
 use tokio::io::{AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout_at};
 
 use super::error::StoreError;
 use super::resp::{Reply, read_reply};
@@ -51,6 +53,9 @@ pub(crate) struct Redis {
     write: RedisWrite,
     stream: BufReader<TcpStream>,
     out: Vec<u8>,
+    request_timeout: Duration,
+    /// When the replies to the last commands are due.
+    deadline: Instant,
 }
 
 impl Redis {
@@ -58,11 +63,22 @@ impl Redis {
     ///
     /// # Errors
     /// If the connection fails.
-    pub(crate) async fn connect(server: &str, write: RedisWrite) -> Result<Self, StoreError> {
+    pub(crate) async fn connect(
+        server: &str,
+        write: RedisWrite,
+        request_timeout: Duration,
+    ) -> Result<Self, StoreError> {
         let failed = |source| StoreError::Connection { server: server.to_owned(), source };
         let stream = TcpStream::connect(server).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
-        Ok(Self { server: server.to_owned(), write, stream: BufReader::new(stream), out: Vec::new() })
+        Ok(Self {
+            server: server.to_owned(),
+            write,
+            stream: BufReader::new(stream),
+            out: Vec::new(),
+            request_timeout,
+            deadline: Instant::now(),
+        })
     }
 
     /// Sets `key` to `value`, and waits until the primary and a replica have synced it.
@@ -154,15 +170,26 @@ impl Redis {
     }
 
     async fn send(&mut self) -> Result<(), StoreError> {
-        let sent = self.stream.write_all(&self.out).await;
+        self.deadline = Instant::now() + self.request_timeout;
+        let sent = timeout_at(self.deadline, self.stream.write_all(&self.out)).await;
         self.out.clear();
+        let Ok(sent) = sent else { return Err(self.give_up().await) };
         sent.map_err(|source| self.broken(source))
     }
 
     /// Reads one reply, which may be an error.
     async fn reply(&mut self) -> Result<Result<Reply, String>, StoreError> {
-        let reply = read_reply(&mut self.stream).await;
+        let Ok(reply) = timeout_at(self.deadline, read_reply(&mut self.stream)).await else {
+            return Err(self.give_up().await);
+        };
         reply.map_err(|source| self.broken(source))
+    }
+
+    /// Ends the connection, because a late reply would count for the next command.
+    async fn give_up(&mut self) -> StoreError {
+        // If this fails, the connection has ended already.
+        let _ = self.stream.shutdown().await;
+        StoreError::Timeout(self.request_timeout)
     }
 
     fn broken(&self, source: io::Error) -> StoreError {
@@ -238,7 +265,11 @@ mod tests {
             stream.write_all(responses).await.unwrap();
             stream
         });
-        let put = Redis::connect(&server, RedisWrite::Set).await.unwrap().put(b"k", b"v").await;
+        let put = Redis::connect(&server, RedisWrite::Set, Duration::from_secs(60))
+            .await
+            .unwrap()
+            .put(b"k", b"v")
+            .await;
         drop(responded.await.unwrap());
         put.map_err(|error| error.to_string())
     }
