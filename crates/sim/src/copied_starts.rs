@@ -50,20 +50,23 @@ impl World {
         }
     }
 
-    /// Lets a server on a copy ask the other voters, and take part if it may.
+    /// Lets a server on a copy ask the other members, and take part if it may.
     pub(crate) fn check_copy(&mut self, id: NodeId) -> Checked {
         let Some(running) = &self.servers[&id].running else { return Ok(()) };
         let ReplicaStatus { raft, membership, .. } = running.replica.status();
-        let voters = membership.all().into_iter().filter(|other| *other != id && membership.is_voter(*other));
-        let reports: Vec<_> = voters.map(|other| self.report(other, id)).collect();
+        let ask = |are_voters: bool| -> Vec<_> {
+            let is_asked = |other: &NodeId| *other != id && membership.is_voter(*other) == are_voters;
+            membership.all().into_iter().filter(is_asked).map(|other| self.report(other, id)).collect()
+        };
+        let (voters, learners) = (ask(true), ask(false));
         // If a voter is gone or damaged, only the operator knows that a copy lacks nothing.
         let is_confirmed = self.faults_ended
             && self.servers[&id].copy == Some(Age::Current)
             && (self.budget.any_damage()
                 || self.plan.nodes > self.plan.voters
-                || reports.iter().any(|it| it.standing.is_none())
+                || voters.iter().any(|it| it.standing.is_none())
                 || running.as_copy.is_none());
-        match decide_start(running.as_copy, &reports) {
+        match decide_start(running.as_copy, &voters, &learners) {
             _ if raft.damaged => {}
             CopyStart::Repair => {
                 self.count_repair("copies that a leader repairs");

@@ -204,7 +204,7 @@ async fn an_older_copy_of_a_directory_is_updated_without_any_writes() {
     assert_eq!(must_get(&world.client_among(&[id]).await, "k").await.as_deref(), Some("new"));
 }
 
-fn copy_dir(from: &Path, to: &Path) {
+pub(crate) fn copy_dir(from: &Path, to: &Path) {
     fs::create_dir(to).unwrap();
     for entry in fs::read_dir(from).unwrap() {
         let (entry, to) = entry.map(|entry| (entry.path(), to.join(entry.file_name()))).unwrap();

@@ -1,9 +1,13 @@
 //! Servers that are added and removed while clients write.
 
+use std::fs;
+
 use raftmap_client::cluster::{MemberStatus, Role};
 use raftmap_client::{Client, Code, Error};
 use raftmap_raft::NodeId;
 
+use crate::disks::copy_dir;
+use crate::support::load::{must_get, must_put};
 use crate::support::{Load, TEST_TIMEOUT, World, until};
 
 /// An operator's client, with a timeout that is long enough for busy machines.
@@ -95,6 +99,39 @@ async fn a_dead_server_is_replaced_and_does_not_come_back() {
     world.start_all().await.unwrap();
     world.verify(&ledger).await;
     assert!(voters(&operator).await.contains(&id.0));
+}
+
+/// A server returns on a copy from before a move. All voters that it knows are gone, and its learners have taken over.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_copy_finds_the_leader_among_its_learners() {
+    let mut world = World::start().await;
+    let operator = operator(&world).await;
+    let [copied, first, second] = world.ids().try_into().unwrap();
+    let learners = [world.join().unwrap(), world.join().unwrap()];
+    for (id, replaced) in learners.into_iter().zip([first, second]) {
+        operator.add_member(world.addresses(id).unwrap(), Some(replaced.0)).await.unwrap();
+    }
+    must_put(&operator, "k", "old").await;
+    world.agree(&[copied, first, second]).await;
+    let (data, copy) = (world.data_dir(copied), world.path("copy"));
+    until("the record of the original", async || data.join("origin").exists().then_some(())).await;
+    world.stop(copied).await.unwrap();
+    copy_dir(&data, &copy);
+    for id in [copied, learners[0], learners[1]] {
+        world.start(id).await.unwrap();
+    }
+    for id in [first, second] {
+        expect_removed(&mut world, id).await;
+    }
+    must_put(&world.client_among(&learners).await, "k", "new").await;
+
+    world.stop(copied).await.unwrap();
+    fs::remove_dir_all(&data).unwrap();
+    fs::rename(&copy, &data).unwrap();
+    let mark = world.log_mark(copied);
+    world.start(copied).await.unwrap();
+    world.wait_for_log(copied, mark, "does not vote until it has the leader's log").await;
+    assert_eq!(must_get(&world.client_among(&[copied]).await, "k").await.as_deref(), Some("new"));
 }
 
 /// Scenario 28 and following: a change that would lose the quorum is rejected with a reason, and has no effect.

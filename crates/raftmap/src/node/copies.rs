@@ -162,9 +162,11 @@ impl CopyGuard {
         if raft.damaged {
             return Ok(());
         }
-        let voters: Vec<_> =
-            membership.all().into_iter().filter(|id| *id != raft.id && membership.is_voter(*id)).collect();
-        let advice = match decide_start(self.as_copy, &self.ask(&voters).await) {
+        let others = membership.all().into_iter().filter(|id| *id != raft.id);
+        let (voters, learners): (Vec<_>, Vec<_>) = others.partition(|id| membership.is_voter(*id));
+        let reports = self.ask(&[&voters[..], &learners].concat()).await;
+        let (of_voters, of_learners) = reports.split_at(voters.len());
+        let advice = match decide_start(self.as_copy, of_voters, of_learners) {
             CopyStart::Start => {
                 tracing::info!("the data directory is a copy, and fits those of all other voters");
                 return Ok(());

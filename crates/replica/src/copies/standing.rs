@@ -84,16 +84,19 @@ pub enum CopyStart {
     Differ(usize),
 }
 
-/// Decides by the reports of the other voters, with the default for each that is silent. The place of the server
-/// itself is after theirs.
-pub fn decide_start(own: Option<Standing>, others: &[Report]) -> CopyStart {
-    if others.is_empty() {
+/// Decides by the reports of the other members, with the default for each that is silent. The place of the server
+/// itself is after those of the `voters`.
+///
+/// The `learners` count only if they know a leader: they may have replaced the voters since the copy was made.
+pub fn decide_start(own: Option<Standing>, voters: &[Report], learners: &[Report]) -> CopyStart {
+    // The only voter elects itself, so it may have committed entries by now.
+    if voters.is_empty() {
         return CopyStart::Start;
     }
-    if others.iter().any(|report| report.has_leader) {
+    if voters.iter().chain(learners).any(|report| report.has_leader) {
         return CopyStart::Repair;
     }
-    let voters: Option<Vec<_>> = others.iter().map(|report| report.standing).chain([own]).collect();
+    let voters: Option<Vec<_>> = voters.iter().map(|report| report.standing).chain([own]).collect();
     voters.map_or(CopyStart::Wait, |voters| verdict(&voters))
 }
 
@@ -138,6 +141,15 @@ mod tests {
         assert_eq!(verdict(&[old, original((1, 9))]), CopyStart::Start, "each election needs the original");
         assert_eq!(verdict(&[new, new, original((1, 12))]), CopyStart::Differ(2));
         assert_eq!(verdict(&[new, original((1, 9)), original((1, 9))]), CopyStart::Wait);
+    }
+
+    #[test]
+    fn a_learner_counts_only_if_it_knows_a_leader() {
+        let own = Some(copy((1, 5), (1, 5)));
+        let (silent, led) = (Report::default(), Report { has_leader: true, standing: None });
+        assert_eq!(decide_start(own, &[silent, silent], &[silent, led]), CopyStart::Repair);
+        let same = Report { has_leader: false, standing: own };
+        assert_eq!(decide_start(own, &[same, same], &[silent]), CopyStart::Start);
     }
 
     #[test]
