@@ -13,7 +13,7 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
-from . import distance, keys, kubernetes, large, libraries, pictures, redis, sorted_set, tables
+from . import cgroup, disk, distance, keys, kubernetes, large, libraries, lossy, pictures, redis, sorted_set, tables
 from .commands import ROOT, TOOLS, Failure, run
 from .hosts import Host
 from .results import Results
@@ -55,6 +55,8 @@ MEASUREMENTS = (
     Measurement("round-trips", distance.round_trips, ("redis-port",), Conditions(delay_ms=distance.CONTINENTS_MS)),
     Measurement("sorted-set", sorted_set.history, ("redis-port", "redis")),
     Measurement("large", large.large, ("raftmap", "etcd", "redis")),
+    Measurement("disk", disk.on_disk, ("one-server",), Conditions(memory_mib=disk.MEMORY_MIB)),
+    Measurement("lossy", lossy.large_values, ("raftmap", "etcd"), Conditions(link=lossy.LINK)),
 )
 
 
@@ -109,10 +111,17 @@ def arguments() -> Namespace:
 
 def obstacle(measurement: Measurement, options: Namespace) -> str | None:
     """Why it cannot run with these options."""
-    if (measurement.conditions.delay_ms or measurement.conditions.sync_ms) and options.hosts:
+    conditions, is_root = measurement.conditions, os.geteuid() == 0
+    if (conditions.delay_ms or conditions.sync_ms or conditions.link) and options.hosts:
         return "it adds a known delay to servers on one machine, so it does not run with --hosts"
-    if measurement.conditions.sync_ms and not (os.geteuid() == 0 and Path("/dev/fuse").exists()):
+    if conditions.memory_mib and options.hosts:
+        return "it limits the memory of a server on this machine, so it does not run with --hosts"
+    if conditions.sync_ms and not (is_root and Path("/dev/fuse").exists()):
         return "its slow disk needs root and /dev/fuse"
+    if conditions.link and not (is_root and Path("/dev/net/tun").exists()):
+        return "its network needs root and /dev/net/tun"
+    if conditions.memory_mib and not (is_root and (group := cgroup.parent()) and os.access(group, os.W_OK)):
+        return "its memory limit needs root and a writable control group with the memory controller"
     if "plain" in measurement.stores and not options.plain:
         return "it needs --plain"
     return None
@@ -198,6 +207,9 @@ def main() -> None:
     raftmap, plain, file = (options.out / name for name in ("raftmap", "raftmap-plain", "figures.json"))
     results = prepare(options, hosts, raftmap, plain, file)
     results.save(file)
+    if options.publish:
+        # If a page has no place for a table, fail now and not after the run.
+        tables.pages(results)
     for host in set(hosts):
         host.install([raftmap, plain] if options.plain else [raftmap])
     for measurement in MEASUREMENTS:
@@ -216,13 +228,12 @@ def main() -> None:
     for host in set(hosts):
         host.run('rm -rf bin lib && rmdir "$PWD"')
 
-    sections = tables.sections(results)
-    text = "\n\n".join(filter(None, sections.values())) + "\n"
+    text = "\n\n".join(filter(None, tables.sections(results).values())) + "\n"
     (options.out / "tables.md").write_text(text)
     pictures.draw(results, options.out)
     if options.publish:
-        tables.publish(ROOT / "docs/performance.md", sections)
-        tables.publish(ROOT / "README.md", {"headlines": tables.headlines(results)})
+        for page, content in tables.pages(results).items():
+            page.write_text(content)
         pictures.draw(results, ROOT / "docs/pictures")
     print(text, end="")
     print(f"\n{(time.monotonic() - began) / 60:.0f} min; figures and pictures are in {options.out}", file=sys.stderr)

@@ -17,14 +17,14 @@ class Failure(Exception):
     """Ends the run with a message."""
 
 
-def run(*words: Word, timeout: float = 900) -> str:
-    """Returns the output of a command that must succeed."""
+def run(*words: Word, timeout: float = 900, may_fail: bool = False) -> str:
+    """Returns the output of a command. It must succeed, or with `may_fail` at least print its report."""
     command = [str(word) for word in words]
     try:
         done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=timeout)
     except (OSError, subprocess.TimeoutExpired) as error:
         raise Failure(str(error)) from error
-    if done.returncode != 0:
+    if done.returncode != 0 and not (may_fail and done.stdout):
         raise Failure(f"{shlex.join(command)} exited with {done.returncode}: {done.stderr[-2000:].strip()}")
     return done.stdout
 

@@ -98,5 +98,7 @@ class Server:
     def cpu_seconds(self) -> float:
         return float(self.host.run(f"bin/bench-tool cpu {self.pid}"))
 
-    def disk_read_bytes(self) -> int:
-        return int(self.host.run(f"grep ^read_bytes /proc/{self.pid}/io").split()[1])
+    def disk_bytes(self) -> tuple[int, int]:
+        """Read and written."""
+        _, read, _, written = self.host.run(f"grep -E '^(read|write)_bytes' /proc/{self.pid}/io").split()
+        return int(read), int(written)

@@ -1,5 +1,6 @@
 """Puts and gets of single keys, with raftmap's API or etcd's."""
 
+import json
 import re
 import tempfile
 
@@ -58,13 +59,33 @@ def single_calls(store: Store, call: str, count: int, scale: Scale) -> float:
     return succeeded / scale.seconds
 
 
+def stream(store: Store, scale: Scale) -> Figures:
+    """The first rows of `calls`. The first load also warms the cluster up."""
+    figures = {"put-256": store.bench(*clients(store, 256), *scale.first())["puts"]["per_second"]}
+    for call, count in (("put", 64), ("get", 64), ("get", 256)):
+        report = store.bench("--mix", call, *clients(store, count), *scale.next())
+        figures[f"{call}-{count}"] = report[f"{call}s"]["per_second"]
+    return figures
+
+
+def lone_caller(store: Store, scale: Scale) -> Figures:
+    """The machine is measured directly afterwards, on the leader's disk, because its speed varies."""
+    figures: Figures = {}
+    for call in ("get", "put"):
+        report = store.bench("--mix", call, *clients(store, 1), *scale.next())
+        figures[f"lone-{call}"] = report[f"{call}s"]["p50_us"]
+    machine = json.loads(
+        store.hosts[store.leader()].run(f"TMPDIR=data bin/{store.raftmap.name} bench --machine --json")
+    )
+    for call, least_us in (("put", machine["sync_and_two_round_trips_us"]), ("get", 2 * machine["round_trip_us"])):
+        figures |= {f"least-{call}": least_us, f"lone-{call}-multiple": figures[f"lone-{call}"] / least_us}
+    return figures
+
+
 def calls(store: Store, scale: Scale) -> Figures:
-    store.bench(*clients(store, 256), *scale.first())
-    figures = {"one-put": store.bench(*clients(store, 1), *scale.next())["puts"]["p50_us"] / 1000}
+    figures = stream(store, scale) | lone_caller(store, scale)
     for call in ("put", "get"):
         for count in (64, 256):
-            report = store.bench("--mix", call, *clients(store, count), *scale.next())
-            figures[f"{call}-{count}"] = report[f"{call}s"]["per_second"]
             figures[f"single-{call}-{count}"] = single_calls(store, call, count, scale)
     before = store.cpu_seconds()
     puts = store.bench(*clients(store, 256), "--warm-up-seconds", 0, "--seconds", scale.seconds)["puts"]["count"]
@@ -73,16 +94,6 @@ def calls(store: Store, scale: Scale) -> Figures:
     report = store.bench("--watchers", 10_000 // scale.divisor, "--connections", 40, *scale.next())
     figures["watchers"] = report["last_from_sending_p50_us"] / 1000
     return figures
-
-
-def stream(store: Store, scale: Scale) -> Figures:
-    """The first rows of `calls` alone, for another build."""
-    store.bench(*clients(store, 256), *scale.first())
-    return {
-        f"{call}-{count}": store.bench("--mix", call, *clients(store, count), *scale.next())[f"{call}s"]["per_second"]
-        for call in ("put", "get")
-        for count in (64, 256)
-    }
 
 
 def with_tls(store: Store, scale: Scale) -> Figures:

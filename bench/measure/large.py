@@ -2,16 +2,19 @@
 
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from dataclasses import replace
+from typing import Any, TypeVar
 
 from .commands import Word, timed
 from .hosts import Server
 from .keys import clients
 from .scale import Figures, Scale
 from .stores import Store
+
+T = TypeVar("T")
 
 
 @contextmanager
@@ -31,16 +34,21 @@ def files_locked(store: Store) -> Iterator[None]:
             lock.kill()
 
 
+def sampled(load: Callable[[], Any], probe: Callable[[], T]) -> tuple[Any, list[tuple[float, T]]]:
+    """Returns the load's report, and the probe's values with their times: before, each second, and after."""
+    samples = [(time.monotonic(), probe())]
+    with ThreadPoolExecutor() as pool:
+        report = pool.submit(load)
+        while wait([report], timeout=1).not_done:
+            samples.append((time.monotonic(), probe()))
+    return report.result(), [*samples, (time.monotonic(), probe())]
+
+
 def fill_and_get(store: Store, scale: Scale, options: list[Word]) -> Figures:
     """One command writes all keys and then reads them, so only its last seconds count for the disk reads."""
-    began = time.monotonic()
-    samples = [(began, store.disk_read_bytes())]
-    with ThreadPoolExecutor() as pool:
-        report = pool.submit(store.bench, *options, "--mix", "get", *scale.first())
-        while wait([report], timeout=1).not_done:
-            samples.append((time.monotonic(), store.disk_read_bytes()))
-    ended, read_bytes = time.monotonic(), store.disk_read_bytes()
-    rate = report.result()["gets"]["per_second"]
+    report, samples = sampled(lambda: store.bench(*options, "--mix", "get", *scale.first()), store.disk_read_bytes)
+    (began, _), (ended, read_bytes) = samples[0], samples[-1]
+    rate = report["gets"]["per_second"]
     since, read_before = max(sample for sample in samples if sample[0] <= ended - scale.seconds)
     return {
         "large-fill": ended - began - scale.warm_up - scale.seconds,

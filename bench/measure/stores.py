@@ -1,17 +1,17 @@
 """Clusters of each store. All sync every write."""
 
 import json
-import re
 import shlex
 import shutil
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from . import cgroup, network
 from .commands import TOOLS, Failure, Word, run
 from .hosts import Host, Server
 
@@ -28,6 +28,10 @@ class Conditions:
     sync_ms: int = 0
     #: Whether clients and servers use TLS, both with certificates. Only for raftmap's own API and for etcd.
     tls: bool = False
+    #: Between the servers, each in its own network namespace. Only for raftmap and etcd.
+    link: network.Link | None = None
+    #: For all servers together, including their page cache.
+    memory_mib: int = 0
 
 
 class Store(ABC):
@@ -48,6 +52,9 @@ class Store(ABC):
         self.certs = raftmap.with_name("certs")
         self.servers: dict[int, Server] = {}
         self.forwarders: list[Server] = []
+        #: Precede the commands, to put them into a control group or a namespace.
+        self.server_prefix: list[Word] = []
+        self.client_prefix: list[Word] = []
 
     @abstractmethod
     def command(self, n: int) -> list[Word]:
@@ -56,6 +63,10 @@ class Store(ABC):
     @abstractmethod
     def leader(self) -> int:
         """The server that takes writes."""
+
+    @abstractmethod
+    def term(self) -> int:
+        """Grows with each election."""
 
     def create(self, n: int) -> None:
         self.hosts[n].run(f"rm -rf data/{n} data/{n}.* && mkdir -p data/{n}")
@@ -69,13 +80,14 @@ class Store(ABC):
                 text = shlex.quote((self.certs / name).read_text())
                 host.run(f"umask 077 && mkdir -p data/certs && printf %s {text} >data/certs/{name}")
 
-    def client(self, *words: Word) -> str:
+    def client(self, *words: Word, may_fail: bool = False) -> str:
         """Runs raftmap or etcdctl, with the certificates that it needs."""
-        if not self.conditions.tls:
-            return run("env", "RAFTMAP_INSECURE=true", *words)
-        files = {"CACERT": "ca.pem", "CERT": "client.pem", "KEY": "client.key"}
-        variables = [f"ETCDCTL_{name}={self.certs / file}" for name, file in files.items()]
-        return run("env", f"RAFTMAP_CERTS={self.certs}", *variables, *words)
+        variables = ["RAFTMAP_INSECURE=true"]
+        if self.conditions.tls:
+            files = {"CACERT": "ca.pem", "CERT": "client.pem", "KEY": "client.key"}
+            variables = [f"ETCDCTL_{name}={self.certs / file}" for name, file in files.items()]
+            variables.append(f"RAFTMAP_CERTS={self.certs}")
+        return run(*self.client_prefix, "env", *variables, *words, may_fail=may_fail)
 
     def slow_syncs(self, n: int) -> list[Word]:
         """Precedes a server's command."""
@@ -103,10 +115,10 @@ class Store(ABC):
             return self.address(self.leader())
         return ",".join(self.address(n) for n in range(self.size))
 
-    def bench(self, *options: Word) -> Any:
-        """Runs `raftmap bench`, and returns its report."""
+    def bench(self, *options: Word, may_fail: bool = False) -> Any:
+        """Runs `raftmap bench`, and returns its report. With `may_fail`, that can count failed requests."""
         target = ["--endpoints", self.endpoints(), "--store", self.api]
-        return json.loads(self.client(self.raftmap, "bench", "--json", *target, *options) or "0")
+        return json.loads(self.client(self.raftmap, "bench", "--json", *target, *options, may_fail=may_fail) or "0")
 
     def etcdctl(self, *words: Word) -> str:
         return self.client(TOOLS / "bin/etcdctl", "--endpoints", self.endpoints(), "--command-timeout", "300s", *words)
@@ -130,7 +142,8 @@ class Store(ABC):
         """Starts the servers that do not run, and waits until a write succeeds."""
         for n, host in enumerate(self.hosts):
             if n not in self.servers:
-                self.servers[n] = Server(host, f"data/{n}.log", [*self.slow_syncs(n), *self.command(n)])
+                command = [*self.server_prefix, *self.slow_syncs(n), *self.command(n)]
+                self.servers[n] = Server(host, f"data/{n}.log", command)
         began = time.monotonic()
         while True:
             try:
@@ -156,7 +169,17 @@ class Store(ABC):
 
     @contextmanager
     def running(self) -> Iterator["Store"]:
-        """A new, empty cluster. After a failure, its files stay for a look at the logs."""
+        """A new, empty cluster, under its conditions."""
+        with ExitStack() as stack:
+            if link := self.conditions.link:
+                self.hosts, self.client_prefix = stack.enter_context(network.linked(self.hosts, link))
+            if self.conditions.memory_mib:
+                self.server_prefix = stack.enter_context(cgroup.limited(self.conditions.memory_mib))
+            yield stack.enter_context(self.cluster())
+
+    @contextmanager
+    def cluster(self) -> Iterator["Store"]:
+        """After a failure, its files stay for a look at the logs."""
         for n in range(self.size):
             self.create(n)
         if self.conditions.tls:
@@ -190,7 +213,7 @@ class Store(ABC):
 
     def disk_read_bytes(self) -> int:
         """Of all servers."""
-        return sum(server.disk_read_bytes() for server in self.servers.values())
+        return sum(server.disk_bytes()[0] for server in self.servers.values())
 
 
 class Raftmap(Store):
@@ -212,12 +235,20 @@ class Raftmap(Store):
     def listen_address(self, n: int) -> str:
         return self.port(n, 1 if self.api == "raftmap" else 3)
 
-    def leader(self) -> int:
+    def status(self) -> Any:
+        """Fails if no server leads."""
         endpoints = ",".join(self.port(n, 1) for n in range(self.size))
-        status = self.client(self.raftmap, "status", "--endpoints", endpoints)
-        if found := re.search(r"^server (\d) leads", status, re.MULTILINE):
-            return int(found[1]) - 1
-        raise Failure(f"no server leads: {status}")
+        return json.loads(self.client(self.raftmap, "status", "--json", "--endpoints", endpoints))
+
+    def leader(self) -> int:
+        return int(self.status()["leader"]) - 1
+
+    def term(self) -> int:
+        return int(self.status()["term"])
+
+
+class OneServer(Raftmap):
+    size = 1
 
 
 class EtcdPort(Raftmap):
@@ -257,11 +288,17 @@ class Etcd(Store):
             *([*tls, "--client-cert-auth", "--peer-client-cert-auth"] if self.conditions.tls else []),
         ]
 
+    def statuses(self) -> list[Any]:
+        return [member["Status"] for member in json.loads(self.etcdctl("endpoint", "status", "--write-out", "json"))]
+
     def leader(self) -> int:
-        for n, member in enumerate(json.loads(self.etcdctl("endpoint", "status", "--write-out", "json"))):
-            if member["Status"].get("leader") == member["Status"]["header"]["member_id"]:
+        for n, status in enumerate(self.statuses()):
+            if status.get("leader") == status["header"]["member_id"]:
                 return n
         raise Failure("no server leads")
+
+    def term(self) -> int:
+        return max(int(status["raftTerm"]) for status in self.statuses())
 
 
 class EarlierEtcd(Etcd):
@@ -286,6 +323,9 @@ class Redis(Store):
     def leader(self) -> int:
         return 0
 
+    def term(self) -> int:
+        raise Failure("Redis has no elections")
+
 
 class WaitingRedis(Redis):
     """A primary and two replicas, behind a proxy that replies only when one replica has the write."""
@@ -304,6 +344,7 @@ ETCDS = ("etcd", "etcd-3.5")
 STORES: dict[str, type[Store]] = {
     "raftmap": Raftmap,
     "plain": Raftmap,
+    "one-server": OneServer,
     "etcd-port": EtcdPort,
     "redis-port": RedisPort,
     "proxied-redis-port": ProxiedRedisPort,

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import median
 
-from .commands import Failure
+from .commands import ROOT, Failure
 from .results import Results
 from .stores import ETCDS
 
@@ -29,10 +29,17 @@ OWN = (
     Row("single-put-256", "puts, 256 clients"),
     Row("single-get-64", "gets, 64 clients"),
     Row("single-get-256", "gets, 256 clients"),
-    Row("one-put", "put of a lone client, median", " ms"),
     Row("put-cpu", "CPU time of all servers per put, 256 clients", " µs"),
     Row("lock", "owners of a lock that 64 clients want"),
     Row("watchers", "a put reaches the last of 10,000 watchers", " ms"),
+)
+LONE = (
+    Row("lone-put", "put, median", " µs"),
+    Row("least-put", "the machine: a sync and two round trips", " µs"),
+    Row("lone-put-multiple", "put, as a multiple of that", ""),
+    Row("lone-get", "linearizable get, median", " µs"),
+    Row("least-get", "the machine: two round trips", " µs"),
+    Row("lone-get-multiple", "get, as a multiple of that", ""),
 )
 PLAIN = (
     Row("put-64", "puts, 64 clients"),
@@ -108,10 +115,32 @@ LARGE = (
     Row("large-memory", "memory then", " MiB"),
     Row("large-restart", "all servers killed: until two have synced a write", " s"),
 )
+DISK = (
+    Row("disk-load", "loading all keys in ascending order", " s"),
+    Row("disk-load-cpu", "the server's CPU time for that", " s"),
+    Row("disk-load-writes", "bytes written per byte of values", ""),
+    Row("disk-gets", "random gets"),
+    Row("disk-random-reads", "the disk: random reads of 4 KiB"),
+    Row("disk-share", "gets, as a share of that", ""),
+    Row("disk-get-reads", "read from disk per get", " KiB"),
+    Row("disk-puts", "random puts afterwards"),
+    Row("disk-put-writes", "bytes written per byte of their values", ""),
+)
+LOSSY_TIMES = (
+    Row("lossy-small", "put of 128 B, median", " ms"),
+    Row("lossy-p50", "put of 1 MB, median", " s"),
+    Row("lossy-max", "the longest that succeeded", " s"),
+)
+LOSSY_COUNTS = (
+    Row("lossy-succeeded", "puts that succeeded, in all rounds", ""),
+    Row("lossy-failed", "puts that failed, in all rounds", ""),
+    Row("lossy-elections", "elections, in all rounds", ""),
+)
 #: For the README: the row, raftmap's store and the peer.
 HEADLINES = (
     (Row("put-256", "own Rust client: puts of 128 B"), "raftmap", "etcd"),
     (Row("get-256", "linearizable gets"), "raftmap", "etcd"),
+    (Row("lone-put", "put of a lone caller", " µs"), "raftmap", "etcd"),
     (Row("put-4096-bytes", "etcd client: puts of 4 KiB"), "etcd-port", "etcd"),
     (Row("updates", "Kubernetes updates with 10,000 watches"), "etcd-port", "etcd"),
     (Row("leader-killed", "pause of writes when the leader is killed", " ms"), "etcd-port", "etcd"),
@@ -239,10 +268,22 @@ def sorted_set(results: Results) -> str:
     return table(head, lines)
 
 
-def large(results: Results) -> str:
-    stores = ("raftmap", "etcd", "redis")
-    rows = [[row.label, *(cell_with_range(results, store, row) for store in stores)] for row in LARGE]
-    return table(["", "raftmap", *(results.setup[peer] for peer in stores[1:])], rows)
+def ranges(results: Results, rows: tuple[Row, ...], ours: str, *peers: str) -> str:
+    lines = [[row.label, *(cell_with_range(results, store, row) for store in (ours, *peers))] for row in rows]
+    return table(["", "raftmap", *(results.setup[peer] for peer in peers)], lines)
+
+
+def lossy(results: Results) -> str:
+    """The counts are sums, because a median would hide the failures of a single round."""
+
+    def total(store: str, row: Row) -> str:
+        values = results.values(store, row.name)
+        return f"{sum(values):.0f}" if values else ""
+
+    stores = ("raftmap", "etcd")
+    times = [[row.label, *(cell_with_range(results, store, row) for store in stores)] for row in LOSSY_TIMES]
+    counts = [[row.label, *(total(store, row) for store in stores)] for row in LOSSY_COUNTS]
+    return table(["", "raftmap", results.setup["etcd"]], times + counts)
 
 
 def headlines(results: Results) -> str:
@@ -267,6 +308,7 @@ def sections(results: Results) -> dict[str, str]:
     return {
         "setup": setup,
         "own": comparison(results, OWN, ("raftmap", "etcd")),
+        "lone": ranges(results, LONE, "raftmap", *ETCDS),
         "plain": plain(results),
         "libraries": comparison(results, LIBRARIES, ("raftmap", "redis")),
         "etcd": comparison(results, ETCD, ("etcd-port", "etcd")),
@@ -275,11 +317,13 @@ def sections(results: Results) -> dict[str, str]:
         "distance": with_delay(results, comparison(results, DISTANCE, waiting), "zones-ms"),
         "round-trips": with_delay(results, round_trips(results), "continents-ms"),
         "sorted-set": sorted_set(results),
-        "large": large(results),
+        "large": ranges(results, LARGE, "raftmap", "etcd", "redis"),
+        "disk": ranges(results, DISK, "one-server"),
+        "lossy": lossy(results),
     }
 
 
-def publish(page: Path, parts: dict[str, str]) -> None:
+def filled(page: Path, parts: dict[str, str]) -> str:
     """Replaces what stands between `<!-- bench/all: NAME -->` and `<!-- end -->`."""
     text = page.read_text()
     for name, part in parts.items():
@@ -288,4 +332,10 @@ def publish(page: Path, parts: dict[str, str]) -> None:
         if not found:
             raise Failure(f"{page} has no line {start}")
         text = text.replace(found[0], f"{start}\n\n{part}\n\n<!-- end -->")
-    page.write_text(text)
+    return text
+
+
+def pages(results: Results) -> dict[Path, str]:
+    """The new text of each page that shows figures."""
+    parts = {ROOT / "docs/performance.md": sections(results), ROOT / "README.md": {"headlines": headlines(results)}}
+    return {page: filled(page, parts[page]) for page in parts}
