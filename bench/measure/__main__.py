@@ -28,6 +28,8 @@ class Measurement:
     measure: Callable[[Store, Scale], Figures]
     stores: tuple[str, ...]
     conditions: Conditions = field(default_factory=Conditions)
+    #: The stores that run only in the first round, because they take long, and more rounds would decide nothing.
+    once: tuple[str, ...] = ()
 
     @property
     def group(self) -> str:
@@ -53,8 +55,10 @@ MEASUREMENTS = (
     Measurement("queues", redis.queues, ("redis-port", "redis", *WAITING_STORES)),
     Measurement("distance", distance.jobs, WAITING_STORES, Conditions(delay_ms=distance.ZONES_MS)),
     Measurement("round-trips", distance.round_trips, ("redis-port",), Conditions(delay_ms=distance.CONTINENTS_MS)),
-    Measurement("sorted-set", sorted_set.history, ("redis-port", "redis")),
-    Measurement("large", large.large, ("raftmap", "etcd", "redis")),
+    # It compares each store with itself, by CPU time.
+    Measurement("sorted-set", sorted_set.history, ("redis-port", "redis"), once=("redis-port", "redis")),
+    # In each row, etcd differs from the others by far more than its rounds differ.
+    Measurement("large", large.large, ("raftmap", "etcd", "redis"), once=("etcd",)),
     Measurement("disk", disk.on_disk, ("one-server",), Conditions(memory_mib=disk.MEMORY_MIB)),
     Measurement("lossy", lossy.large_values, ("raftmap", "etcd"), Conditions(link=lossy.LINK)),
 )
@@ -196,7 +200,7 @@ def steps(options: Namespace, scale: Scale) -> list[tuple[Measurement, str, int]
         for measurement in MEASUREMENTS
         if (not options.only or measurement.group in options.only) and not obstacle(measurement, options)
         for store in (measurement.stores if number % 2 else reversed(measurement.stores))
-        if not options.stores or store in options.stores
+        if (not options.stores or store in options.stores) and (number == 1 or store not in measurement.once)
     ]
 
 

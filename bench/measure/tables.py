@@ -254,6 +254,10 @@ def round_trips(results: Results) -> str:
     return table(["", "Median time, in round trips"], [[row.label, f"{trips:.2f}"] for row, trips in medians if trips])
 
 
+def with_single_round(text: str, subject: str) -> str:
+    return text and f"{text}\n\n{subject} ran in one round only."
+
+
 def sorted_set(results: Results) -> str:
     head, lines = [""], [[row.label] for row in SORTED_SET]
     for store in ("redis-port", "redis"):
@@ -316,8 +320,8 @@ def sections(results: Results) -> dict[str, str]:
         "queues": comparison(results, QUEUES, waiting, ("redis-port", "redis")),
         "distance": with_delay(results, comparison(results, DISTANCE, waiting), "zones-ms"),
         "round-trips": with_delay(results, round_trips(results), "continents-ms"),
-        "sorted-set": sorted_set(results),
-        "large": ranges(results, LARGE, "raftmap", "etcd", "redis"),
+        "sorted-set": with_single_round(sorted_set(results), "Both stores"),
+        "large": with_single_round(ranges(results, LARGE, "raftmap", "etcd", "redis"), "etcd"),
         "disk": ranges(results, DISK, "one-server"),
         "lossy": lossy(results),
     }
