@@ -68,10 +68,10 @@ def arguments() -> Namespace:
     names = list(dict.fromkeys(measurement.group for measurement in MEASUREMENTS))
     parser = ArgumentParser(
         prog="bench/all",
-        description="Builds raftmap as for a release, and measures it beside etcd and Redis, in about 90 minutes "
+        description="Builds raftmap as for a release, and measures it beside etcd and Redis, in about 100 minutes "
         "after the build. The servers need 20 GB of disk, 16 GiB of memory, and ports 21801 to 23805. Most run without "
         "TLS or passwords: use --hosts only in a private network. To lock their files in memory, `large` needs root or "
-        "`ulimit -l unlimited`.",
+        "`ulimit -l unlimited`. Without root, `slow-sync`, `disk` and `lossy` are skipped.",
     )
     option = parser.add_argument
     option("--program", type=Path, metavar="FILE", help="measure this raftmap instead of building one")
