@@ -61,8 +61,9 @@ pub use engine::space::DiskSpace;
 #[doc(hidden)]
 pub use engine::{
     Damage, DamagedValue, DiskEngine, DiskIngest, DiskSnapshot, Engine, FileCheck, FreshDiskEngine, Ingest,
-    Loss, MemoryEngine, MemoryIngest, MemorySnapshot, ReadMemory, Repair, Row, RowChange, RowCopy, Snapshot,
-    Usage, awaiting_repairs, shadow, without_waiting,
+    Loss, MemoryEngine, MemoryIngest, MemorySnapshot, Miss, ReadMemory, ReadShare, Repair, Row, RowChange,
+    RowCopy, Snapshot, Usage, attempt, awaiting_repairs, has_missed, may_have_waited, shadow,
+    without_waiting,
 };
 pub use error::{EngineError, StateError};
 pub use format::{DecodeError, ELEMENT_NAME_BYTES_MAX};

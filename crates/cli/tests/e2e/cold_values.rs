@@ -1,4 +1,4 @@
-//! Values that are not in the page cache.
+//! Rows and values that are not in the page cache.
 
 use std::fs::{self, File};
 
@@ -11,15 +11,17 @@ use crate::redis_pipelines::with_addresses;
 use crate::support::World;
 use crate::support::load::{must_get, must_put};
 
-const KEYS: usize = 100;
+const KEYS: usize = 400;
 
+/// Every other one is small, and stays in its table.
 fn value(number: usize) -> String {
-    format!("<{number}>").repeat(2_000)
+    format!("<{number}>").repeat(if number.is_multiple_of(2) { 2_000 } else { 150 })
 }
 
 fn evict(world: &World) {
     for id in world.ids() {
-        for file in fs::read_dir(world.data_dir(id).join("state-0/map-values")).unwrap() {
+        let files = |folder| fs::read_dir(world.data_dir(id).join("state-0").join(folder)).unwrap();
+        for file in files("map-values").chain(files("tree/tables")) {
             drop_cache(&File::open(file.unwrap().path()).unwrap()).unwrap();
         }
     }

@@ -179,6 +179,8 @@ pub struct Checked<T> {
     map: MapName,
     /// Whether a scan includes the elements of keys.
     has_elements: bool,
+    /// Whether this server has found its state recent enough for a get.
+    is_confirmed: bool,
     input: T,
 }
 
@@ -210,7 +212,11 @@ impl Checked<GetValueInput> {
     /// The same get, after this server has found its state recent enough for it.
     pub(crate) fn confirmed(mut self) -> Self {
         self.input.options.consistency = Consistency::Stale;
-        self
+        Self { is_confirmed: true, ..self }
+    }
+
+    pub(crate) fn is_confirmed(&self) -> bool {
+        self.is_confirmed
     }
 }
 
@@ -223,7 +229,7 @@ impl Checked<WriteInput> {
         check_ordinary(&map)?;
         limits.check_write(&input.request, input.session.as_ref())?;
         check_headers(&input.request)?;
-        Ok(Self { map, has_elements: false, input })
+        Ok(Self { map, has_elements: false, is_confirmed: false, input })
     }
 
     /// Replaces the session ID by the one that the cluster stores for the client.
@@ -239,7 +245,7 @@ impl Checked<GetValueInput> {
         limits: &RequestLimits,
     ) -> Result<Self, InvalidRequest> {
         limits.check_get(&input.get)?;
-        Ok(Self { map, has_elements: false, input })
+        Ok(Self { map, has_elements: false, is_confirmed: false, input })
     }
 }
 
@@ -250,7 +256,7 @@ impl Checked<ScanInput> {
         limits: &RequestLimits,
     ) -> Result<Self, InvalidRequest> {
         limits.check_scan(&input.scan)?;
-        Ok(Self { map, has_elements: false, input })
+        Ok(Self { map, has_elements: false, is_confirmed: false, input })
     }
 
     /// Includes the elements of keys; see [`raftmap_state::Reader::scan_with_elements`].
@@ -351,6 +357,17 @@ pub trait ReadAndWrite: Send + Sync + 'static {
         _call: Call,
     ) -> impl Future<Output = Result<Option<MapsView>, Failure>> + Send {
         async { Ok(None) }
+    }
+
+    /// Waits until the state can be read with these options, for several gets that have no view. `false`: it has not
+    /// waited, so each get must.
+    #[doc(hidden)]
+    fn confirm_gets(
+        &self,
+        _options: ReadOptions,
+        _call: Call,
+    ) -> impl Future<Output = Result<bool, Failure>> + Send {
+        async { Ok(false) }
     }
 
     /// The names of the maps that have keys.

@@ -3,14 +3,18 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use raftmap_state::without_waiting;
+use raftmap_state::{ReadShare, attempt};
 use tokio::sync::oneshot;
 
 use super::Node;
+use super::reads::Read;
 use crate::api::{Failure, FailureOutcome, by_deadline};
+use crate::memory::for_reads;
 
 /// Requests with more keys are always read on another thread.
 const INLINE_KEYS_MAX: usize = 64;
+/// After so many misses, a read waits for all that it needs. A key can miss its filter, its index, its block and its value.
+const MISSES_MAX: usize = 4;
 
 impl Node {
     /// Whether a thread that serves clients may read so many keys now.
@@ -40,10 +44,10 @@ impl Node {
             return Ok(self.read_timed(read));
         }
         let timing = Arc::clone(&self.shared.reads);
-        self.read_elsewhere(deadline, move || timing.timed(read)).await
+        self.read_alone(deadline, move || timing.timed(read)).await
     }
 
-    /// Like [`Self::read_rows`], for a read that can be repeated. If a value is not in memory, only this read moves to
+    /// Like [`Self::read_rows`], for a read that can be repeated. If something is not in memory, only this read moves to
     /// another thread.
     ///
     /// # Errors
@@ -55,26 +59,53 @@ impl Node {
         deadline: Instant,
         read: impl Fn() -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        let reads = &self.shared.reads;
-        let is_inline = self.reads_in_place(keys);
-        if is_inline && let Some(rows) = reads.timed(|| without_waiting(&read)) {
-            return Ok(rows);
+        if keys > INLINE_KEYS_MAX {
+            return self.read_alone(deadline, read).await;
         }
-        // Only attempts without waits for values are timed. They show when the tables are in memory again.
-        let timing = (keys <= INLINE_KEYS_MAX && !is_inline).then(|| Arc::clone(reads));
-        let read = move || timing.and_then(|it| it.timed(|| without_waiting(&read))).unwrap_or_else(&read);
-        self.read_elsewhere(deadline, read).await
+        let mut awaited = None;
+        if self.reads_in_place(keys) {
+            match attempt(None, || self.read_timed(&read)) {
+                Ok(rows) => return Ok(rows),
+                Err(miss) => awaited = Some(miss),
+            }
+        }
+        let (timing, (reply, rows)) = (Arc::clone(&self.shared.reads), oneshot::channel());
+        let (mut reply, mut misses) = (Some(reply), 0);
+        let next_attempt = move || {
+            let Some(caller) = reply.take().filter(|reply| !reply.is_closed()) else { return true };
+            let (result, reserved) = for_reads().run(|| match awaited {
+                // First attempts show when the rows are in memory again.
+                None => attempt(None, || timing.timed(&read)),
+                Some(_) if misses < MISSES_MAX => attempt(awaited, &read),
+                Some(_) => Ok(read()),
+            });
+            match result {
+                Ok(rows) => drop(caller.send((rows, reserved))),
+                Err(miss) => (reply, awaited, misses) = (Some(caller), Some(miss), misses + 1),
+            }
+            reply.is_none()
+        };
+        self.read_elsewhere(deadline, Read::Attempts(Box::new(next_attempt)), rows).await
     }
 
-    async fn read_elsewhere<T: Send + 'static>(
+    async fn read_alone<T: Send + 'static>(
         &self,
         deadline: Instant,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Failure> {
         let (reply, rows) = oneshot::channel();
-        let _queued = self.shared.reads.read_on_other_thread(move || {
-            let _caller_gone = reply.send(crate::memory::for_reads().run(read));
-        });
+        let read = Read::Alone(Box::new(move || drop(reply.send(for_reads().run(read)))));
+        self.read_elsewhere(deadline, read, rows).await
+    }
+
+    /// `rows` gets the result of `read`, with the memory that is reserved for it.
+    async fn read_elsewhere<T: Send>(
+        &self,
+        deadline: Instant,
+        read: Read,
+        rows: oneshot::Receiver<(T, Option<ReadShare>)>,
+    ) -> Result<T, Failure> {
+        let _queued = self.shared.reads.read_on_other_thread(read);
         let stopped = |_| self.stopped_failure(FailureOutcome::NotApplied);
         // Boxed, so that the future of a read that needs no timer is small.
         Box::pin(by_deadline(deadline, FailureOutcome::NotApplied, async { rows.await.map_err(stopped) }))

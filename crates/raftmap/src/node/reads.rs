@@ -1,23 +1,27 @@
 //! Decides on which thread rows are read. The thread that serves the client is fastest. But if reads have to wait for
 //! the disk, all clients of that thread would wait too. Reads then go to other threads.
 //!
-//! A value that is not in the page cache moves only its own get. lsm-tree has no cache-only read, so all reads move
-//! while those of tables wait for the disk.
+//! Gets are *attempts*, which miss instead of waiting, and so move only themselves. While many of them miss, all go to
+//! other threads. Each thread then starts the disk reads of several gets before it waits for the first, which saves
+//! most switches between threads. Other reads cannot miss, so all of them move while reads wait for the disk.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use raftmap_os::threads::blocks_read;
+use raftmap_state::{has_missed, may_have_waited};
 use tokio::runtime::Handle;
 
 /// A read that takes less than this did not wait for a disk.
 const DISK_WAIT_MIN: Duration = Duration::from_micros(30);
 /// Waits are capped at this, so that a single pause of the disk does not move reads to other threads.
 const DISK_WAIT_MAX: Duration = Duration::from_millis(4);
+/// What a miss counts for: a read from a local SSD.
+const MISS_WAIT: Duration = Duration::from_micros(100);
 /// If the average wait for the disk exceeds this, reads go to other threads. It is about the cost of moving a read to
 /// another thread.
 const AVERAGE_WAIT_MAX: Duration = Duration::from_micros(20);
@@ -25,11 +29,24 @@ const AVERAGE_WAIT_MAX: Duration = Duration::from_micros(20);
 const AVERAGED_READS: u32 = 256;
 /// Maximum number of threads that read.
 const READERS_MAX: usize = 32;
+/// Maximum number of gets that a thread takes at once.
+const BATCH_MAX: usize = 16;
+
+/// A read on another thread.
+pub(super) enum Read {
+    /// It may take long, so it has a thread to itself.
+    Alone(Box<dyn FnOnce() + Send>),
+    /// Makes an attempt, and returns whether that was the last one.
+    Attempts(Box<dyn FnMut() -> bool + Send>),
+}
 
 /// The reads of a server.
 pub(super) struct Reads {
     /// Average time that reads waited for the disk, in nanoseconds. Concurrent updates may be lost, which does no harm.
     wait_ns: AtomicU32,
+    /// Whether the last attempt that needed the disk did not wait for it. On some systems and in some tables they do, and
+    /// a batch would wait for one after the other.
+    can_miss: AtomicBool,
     other_threads: Mutex<OtherThreads>,
     /// Provides the threads. It lives as long as the server.
     runtime: Handle,
@@ -39,10 +56,12 @@ pub(super) struct Reads {
 #[derive(Default)]
 struct OtherThreads {
     /// By number, in the order of their arrival.
-    waiting: BTreeMap<u64, Box<dyn FnOnce() + Send>>,
+    waiting: BTreeMap<u64, Read>,
     next_number: u64,
     /// The number of running threads. None of them stops while reads are waiting.
     readers: usize,
+    /// Whether one of them has yet to take its first reads. Those that arrive until then need no further thread.
+    is_starting: bool,
 }
 
 /// Dropping this removes a read that has not begun. So the queue holds only reads whose memory a port still counts, even
@@ -72,7 +91,8 @@ fn has_read_from_disk() -> bool {
 
 impl Reads {
     pub(super) fn new(runtime: Handle) -> Self {
-        Self { wait_ns: AtomicU32::new(0), other_threads: Mutex::default(), runtime }
+        let (wait_ns, can_miss, other_threads) = Default::default();
+        Self { wait_ns, can_miss, other_threads, runtime }
     }
 
     /// Whether recent reads had to wait for the disk.
@@ -80,13 +100,23 @@ impl Reads {
         u128::from(self.wait_ns.load(Ordering::Relaxed)) > AVERAGE_WAIT_MAX.as_nanos()
     }
 
-    /// Runs `read`, and records how long it waited for the disk.
+    /// Runs `read`, and records how long it waited for the disk. Within an attempt, a miss counts as a wait.
     pub(super) fn timed<T>(&self, read: impl FnOnce() -> T) -> T {
         let began = Instant::now();
         let rows = read();
+        if has_missed() {
+            self.can_miss.store(!may_have_waited(), Ordering::Relaxed);
+            self.record(MISS_WAIT);
+            // The disk reads that it has started must not count for the next read.
+            has_read_from_disk();
+            return rows;
+        }
         let time = began.elapsed();
         // The time is checked first, because the system call takes longer than most reads.
         let waited = time >= DISK_WAIT_MIN && has_read_from_disk();
+        if waited && may_have_waited() {
+            self.can_miss.store(false, Ordering::Relaxed);
+        }
         self.record(if waited { time } else { Duration::ZERO });
         rows
     }
@@ -99,36 +129,61 @@ impl Reads {
     }
 
     /// Runs `read` on another thread.
-    pub(super) fn read_on_other_thread(
-        self: &Arc<Self>,
-        read: impl FnOnce() + Send + 'static,
-    ) -> QueuedRead<'_> {
+    pub(super) fn read_on_other_thread(self: &Arc<Self>, read: Read) -> QueuedRead<'_> {
         let mut other_threads = self.other_threads();
         let number = other_threads.next_number;
         other_threads.next_number += 1;
-        other_threads.waiting.insert(number, Box::new(read));
-        if other_threads.readers < READERS_MAX {
-            other_threads.readers += 1;
-            let reads = Arc::clone(self);
-            self.runtime.spawn_blocking(move || while reads.read_next() {});
-        }
+        other_threads.waiting.insert(number, read);
+        self.start_reader(other_threads);
         QueuedRead { reads: self, number }
+    }
+
+    /// Keeps the rule that reads wait only while a thread is starting, or all threads are busy.
+    fn start_reader(self: &Arc<Self>, mut threads: MutexGuard<'_, OtherThreads>) {
+        if threads.waiting.is_empty() || threads.is_starting || threads.readers == READERS_MAX {
+            return;
+        }
+        (threads.readers, threads.is_starting) = (threads.readers + 1, true);
+        drop(threads);
+        let reads = Arc::clone(self);
+        self.runtime.spawn_blocking(move || {
+            let mut is_first = true;
+            while reads.read_next(std::mem::take(&mut is_first)) {}
+        });
     }
 
     fn other_threads(&self) -> MutexGuard<'_, OtherThreads> {
         self.other_threads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Runs the read that has waited longest. Returns whether there was one.
-    fn read_next(&self) -> bool {
-        let mut other_threads = self.other_threads();
-        let Some((_, read)) = other_threads.waiting.pop_first() else {
-            other_threads.readers -= 1;
+    /// Runs the reads that have waited longest. Returns whether there were any.
+    fn read_next(self: &Arc<Self>, is_first: bool) -> bool {
+        let mut threads = self.other_threads();
+        threads.is_starting &= !is_first;
+        let batch_max = if self.can_miss.load(Ordering::Relaxed) { BATCH_MAX } else { 1 };
+        let mut batch = Vec::new();
+        while batch.len() < batch_max
+            && let Some(next) = threads.waiting.first_entry()
+            && (batch.is_empty() || matches!(next.get(), Read::Attempts(_)))
+        {
+            match next.remove() {
+                Read::Attempts(attempt) => batch.push(attempt),
+                Read::Alone(read) => {
+                    self.start_reader(threads);
+                    // If a read panics, its caller gets an error, and the thread continues.
+                    let _panicked = catch_unwind(AssertUnwindSafe(read));
+                    return true;
+                }
+            }
+        }
+        if batch.is_empty() {
+            threads.readers -= 1;
             return false;
-        };
-        drop(other_threads);
-        // If a read panics, its caller gets an error, and the thread continues.
-        let _panicked = catch_unwind(AssertUnwindSafe(read));
+        }
+        self.start_reader(threads);
+        while !batch.is_empty() {
+            batch.retain_mut(|attempt| !catch_unwind(AssertUnwindSafe(attempt)).unwrap_or(true));
+        }
         true
     }
 }
@@ -175,6 +230,35 @@ mod tests {
             assert_eq!(read.unwrap().unwrap().value, "1");
         }
         assert!(reads.are_disk_bound(), "the reads ran on other threads");
+        let early =
+            || client.get("key").min_revision(1 << 30).timeout(Duration::from_millis(200)).into_future();
+        let early = futures::future::join_all([early(), early(), early()]).await;
+        assert!(early.iter().all(Result::is_err), "gets that share a confirmation still wait for it");
+        until(|| reads.other_threads().readers == 0).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_thread_makes_all_first_attempts_before_a_second_and_leaves_long_reads_to_others() {
+        let reads = Arc::new(Reads::new(Handle::current()));
+        reads.can_miss.store(true, Ordering::Relaxed);
+        let (made, (end_long, long_ended)) = (Arc::new(Mutex::new(Vec::new())), std::sync::mpsc::channel());
+        let get = |name: char| {
+            let (made, mut is_last) = (Arc::clone(&made), true);
+            Read::Attempts(Box::new(move || {
+                made.lock().unwrap().push(name);
+                assert_ne!(name, 'p', "a bug");
+                is_last = !is_last;
+                is_last
+            }))
+        };
+        let long = Read::Alone(Box::new(move || long_ended.recv().unwrap()));
+        {
+            let mut threads = reads.other_threads();
+            threads.waiting.extend((0..).zip([long, get('a'), get('p'), get('b')]));
+            reads.start_reader(threads);
+        }
+        until(|| *made.lock().unwrap() == ['a', 'p', 'b', 'a', 'b']).await;
+        end_long.send(()).unwrap();
         until(|| reads.other_threads().readers == 0).await;
     }
 

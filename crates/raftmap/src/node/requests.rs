@@ -80,12 +80,15 @@ impl ReadAndWrite for Node {
     }
 
     async fn submit_get(&self, get: Checked<GetValueInput>) -> Result<GetAnswer, Failure> {
-        let map = get.map().clone();
+        let (map, is_confirmed) = (get.map().clone(), get.is_confirmed());
         let GetValueInput { get, options, call } = get.into_inner();
         let deadline = call.deadline;
-        self.await_readable(options, call).await?;
-        let keys = get.keys.len();
-        let (state, answer_bytes_max) = (self.state()?, self.shared.limits.answer_bytes_max);
+        // Since the confirmation, the state may have been found wrong.
+        let state = match is_confirmed.then(|| self.state()).transpose()?.filter(|it| it.is_readable()) {
+            Some(state) => state,
+            None => self.await_readable(options, call).await.and_then(|()| self.state())?,
+        };
+        let (keys, answer_bytes_max) = (get.keys.len(), self.shared.limits.answer_bytes_max);
         let read = move || state.reader.open_view()?.get_in(&map, &get, answer_bytes_max);
         self.finish_read(self.read_keys(keys, deadline, read).await?)
     }
@@ -105,6 +108,10 @@ impl ReadAndWrite for Node {
             let read = || view.get_in(map, get, node.shared.limits.answer_bytes_max);
             node.finish_read(node.shared.reads.timed(read))
         })))
+    }
+
+    async fn confirm_gets(&self, options: ReadOptions, call: Call) -> Result<bool, Failure> {
+        self.await_readable(options, call).await.map(|()| true)
     }
 
     async fn submit_scan(&self, scan: Checked<ScanInput>) -> Result<ScanPages, Failure> {

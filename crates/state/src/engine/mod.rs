@@ -11,6 +11,7 @@
 //! | `disk`, `memory` | the engine of servers, and that of the simulator |
 //! | `layers`, `lsm`, `merge` | recent rows in memory, older ones in tables on disk, and reads across both |
 //! | `values`, `cleaner` | store large values in files, and free their space |
+//! | `misses` | reads that do not wait for the disk |
 //! | `flush` | writes rows to tables and value files in a safe order |
 //! | `files`, `repair`, `maps` | find damage, repair it, and tell which map a row belongs to |
 //! | `options`, `space` | settings, and when a disk is nearly full |
@@ -25,6 +26,7 @@ mod lsm;
 pub(crate) mod maps;
 mod memory;
 mod merge;
+mod misses;
 mod options;
 mod repair;
 pub(crate) mod space;
@@ -37,12 +39,13 @@ pub use self::disk::{DiskEngine, DiskIngest, DiskSnapshot, FreshDiskEngine};
 pub use self::files::FileCheck;
 pub use self::lsm::directory::shadow;
 pub use self::memory::{Damage, MemoryEngine, MemoryIngest, MemorySnapshot};
+pub use self::misses::{Miss, attempt, has_missed, may_have_waited, without_waiting};
 pub use self::options::DiskOptions;
 pub use self::repair::{DamagedValue, Loss, Repair, RowCopy};
+pub use self::values::awaiting_repairs;
 pub(crate) use self::values::read_ahead::ReadAhead;
-pub use self::values::read_memory::ReadMemory;
 pub(crate) use self::values::read_memory::reserve_for_read;
-pub use self::values::{awaiting_repairs, without_waiting};
+pub use self::values::read_memory::{ReadMemory, ReadShare};
 use crate::error::engine::EngineError;
 use crate::model::address::Address;
 

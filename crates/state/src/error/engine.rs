@@ -47,7 +47,7 @@ impl EngineError {
     }
 
     pub(crate) fn miss() -> Self {
-        Self::new("read a value", Miss)
+        Self::new("read without waiting", Miss)
     }
 
     /// Whether a read [must not wait](crate::engine::without_waiting) for the disk, and would have had to. Nothing is wrong.

@@ -3,8 +3,8 @@
 //! `tables` is the entry point: it adds and merges tables. `directory` and `table_list` open the trees, and
 //! `history_tables` is the tree of the history. `upkeep` plans merges, `dividers` steers them, and `write_behind`
 //! spreads their writes. Readers hold one of the `table_sets`, with a `tree_version` of each tree. `table_cache` keeps
-//! each table that is read often as a `loaded_table`. `table_changes` and `table_range` outlast a lack of file
-//! descriptors.
+//! each table that is read often as a `loaded_table`, and `table_file` gets keys from the others. `table_changes` and
+//! `table_range` outlast a lack of file descriptors.
 //!
 //! # Assumptions about lsm-tree 3.1.10
 //!
@@ -18,6 +18,8 @@
 //! - Tables that do not overlap join one run. (`ascending_ingestions_form_one_run`)
 //! - A version lists its runs newest first, and the tables of a run in key order. A scan of a table returns its rows
 //!   and tombstones in key order. (`tables_that_are_read_often_are_loaded_until_they_are_replaced`)
+//! - The newest item of a key is in the first block that does not end before the key.
+//!   (`a_get_finds_what_the_library_finds`, in `table_file.rs`)
 //! - Keys have up to 65,535 bytes. The bounds of a table's range can be longer.
 //!   (`reads_take_keys_that_are_too_long_to_be_stored`)
 //! - A merge keeps only the newest item of a key below a sequence number, its *watermark*.
@@ -51,6 +53,7 @@ pub(super) mod history_tables;
 mod loaded_table;
 mod table_cache;
 mod table_changes;
+mod table_file;
 mod table_list;
 mod table_range;
 mod table_sets;

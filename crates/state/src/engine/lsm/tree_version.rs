@@ -9,10 +9,11 @@ use std::sync::Arc;
 use bytes::Bytes;
 use lsm_tree::mvcc_stream::MvccStream;
 use lsm_tree::table::filter::standard_bloom::Builder as Filter;
-use lsm_tree::{AbstractTree, AnyTree, SeqNo, Slice, Table};
+use lsm_tree::{AbstractTree, AnyTree, Slice, Table};
 use raftmap_os::descriptors::retry_if;
 
 use super::table_cache::{Read, Slot, TableCache};
+use super::table_file::TableFile;
 use super::table_range::TableRange;
 use crate::engine::merge::{Merged, Source};
 use crate::error::EngineError;
@@ -22,19 +23,20 @@ pub(super) struct TreeVersion {
     runs: Vec<Arc<[RunTable]>>,
 }
 
+#[derive(Clone)]
 struct RunTable {
-    table: Table,
+    file: Arc<TableFile>,
     /// `None`: the tree has no cache.
     slot: Option<Arc<Slot>>,
 }
 
 impl RunTable {
     fn first_key(&self) -> &[u8] {
-        self.table.metadata.key_range.min()
+        self.file.table.metadata.key_range.min()
     }
 
     fn last_key(&self) -> &[u8] {
-        self.table.metadata.key_range.max()
+        self.file.table.metadata.key_range.max()
     }
 
     fn loaded_slot(&self) -> Option<&Arc<Slot>> {
@@ -51,11 +53,7 @@ impl RunTable {
             // A copy, since a slice would keep the whole table in memory.
             return Ok(loaded.get(key).map(|value| value.map(Bytes::copy_from_slice)));
         }
-        let item = retry_if(EngineError::lacks_descriptors, || {
-            self.table
-                .get(key, SeqNo::MAX, filter_hash)
-                .map_err(|error| EngineError::new("read a key", error))
-        })?;
+        let item = retry_if(EngineError::lacks_descriptors, || self.file.get(key, filter_hash))?;
         self.count(if item.is_some() { Read::Hit } else { Read::Miss });
         Ok(item.map(|item| (!item.is_tombstone()).then(|| Bytes::from_owner(item.value))))
     }
@@ -67,26 +65,26 @@ impl RunTable {
             return Box::new(numbers.filter_map(move |number| Some(Ok(slot.loaded()?.row(number)))));
         }
         self.count(Read::Range);
-        let table = self.table.clone();
+        let table = self.file.table.clone();
         let open = move |start: Slice, end: Slice| MvccStream::new(table.range(start..end));
         Box::new(TableRange::new(start.clone(), end.clone(), open))
     }
 }
 
 impl TreeVersion {
-    /// The tables that are in `earlier`, too, keep their slots in the cache.
+    /// The tables that are in `earlier`, too, keep what was read of them.
     pub(super) fn latest(tree: &AnyTree, cache: Option<&TableCache>, earlier: Option<&Self>) -> Self {
         let version = tree.current_version();
         let earlier = earlier.into_iter().flat_map(Self::run_tables);
-        let slots: BTreeMap<_, _> =
-            earlier.filter_map(|it| Some((it.table.id(), it.slot.as_ref()?))).collect();
-        let with_slot = |table: &Table| {
-            let slot =
-                slots.get(&table.id()).copied().cloned().or_else(|| cache.map(|cache| cache.new_slot(table)));
-            RunTable { table: table.clone(), slot }
+        let earlier: BTreeMap<_, _> = earlier.map(|it| (it.file.table.id(), it)).collect();
+        let run_table = |table: &Table| {
+            earlier.get(&table.id()).copied().cloned().unwrap_or_else(|| RunTable {
+                file: Arc::new(TableFile::new(tree, table)),
+                slot: cache.map(|cache| cache.new_slot(table)),
+            })
         };
         let runs = version.iter_levels().flat_map(|level| level.iter());
-        Self { runs: runs.map(|run| run.iter().map(with_slot).collect()).collect() }
+        Self { runs: runs.map(|run| run.iter().map(run_table).collect()).collect() }
     }
 
     fn run_tables(&self) -> impl Iterator<Item = &RunTable> {
@@ -94,7 +92,7 @@ impl TreeVersion {
     }
 
     pub(super) fn tables(&self) -> impl Iterator<Item = &Table> {
-        self.run_tables().map(|it| &it.table)
+        self.run_tables().map(|it| &it.file.table)
     }
 
     #[cfg(test)]

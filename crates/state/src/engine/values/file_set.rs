@@ -9,10 +9,10 @@ use bytes::Bytes;
 use super::damaged::DamagedRecords;
 use super::file::ValueFile;
 use super::folder::Folder;
-use super::misses;
 use super::name::Name;
 use super::read_memory::reserve_for_read;
 use super::record::{self, HEADER_BYTES, record_bytes};
+use crate::engine::misses::{self, Place};
 use crate::error::engine::{Cause, EngineError, FileError};
 use crate::format::layout::ROW_HEADER_BYTES_MAX;
 use crate::model::address::Address;
@@ -69,11 +69,12 @@ impl FileSet {
     /// Reads a value.
     pub(in crate::engine) fn read(&self, address: Address) -> Result<Bytes, EngineError> {
         reserve_for_read(address.bytes as usize);
-        if !misses::may_wait() {
+        let place = Place::Value { address: address.start };
+        if !misses::may_wait(place) {
             // An error occurs again in the read that waits.
             let cached = self.read_file(address, false).ok().flatten().map(record::into_value);
             return cached.ok_or_else(|| {
-                misses::note_miss();
+                misses::note_miss(place);
                 EngineError::miss()
             });
         }

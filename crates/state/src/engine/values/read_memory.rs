@@ -35,14 +35,14 @@ struct Reserved {
 }
 
 /// What one read has of that memory.
-struct Share {
+pub struct ReadShare {
     memory: Arc<ReadMemory>,
     needed_bytes: usize,
     reserved: Option<(Instant, usize)>,
 }
 
 thread_local! {
-    static SHARE: RefCell<Option<Share>> = const { RefCell::new(None) };
+    static SHARE: RefCell<Option<ReadShare>> = const { RefCell::new(None) };
 }
 
 impl ReadMemory {
@@ -57,7 +57,7 @@ impl ReadMemory {
     }
 
     /// Runs `read` on this thread, which may block. Also returns its reservation: drop that when the result is counted.
-    pub fn run<T, F: FnOnce() -> T>(self: &Arc<Self>, read: F) -> (T, impl Send + use<T, F>) {
+    pub fn run<T>(self: &Arc<Self>, read: impl FnOnce() -> T) -> (T, Option<ReadShare>) {
         /// For a panic, since the thread may belong to a pool.
         struct End;
         impl Drop for End {
@@ -66,7 +66,7 @@ impl ReadMemory {
             }
         }
         let _end = End;
-        SHARE.set(Some(Share { memory: Arc::clone(self), needed_bytes: 0, reserved: None }));
+        SHARE.set(Some(ReadShare { memory: Arc::clone(self), needed_bytes: 0, reserved: None }));
         (read(), SHARE.take())
     }
 
@@ -104,7 +104,7 @@ impl ReadMemory {
     }
 }
 
-impl Drop for Share {
+impl Drop for ReadShare {
     fn drop(&mut self) {
         if let Some(own) = self.reserved {
             self.memory.reserved().all.retain(|other| *other != own);

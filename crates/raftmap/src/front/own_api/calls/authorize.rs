@@ -189,6 +189,11 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
         self.node.open_maps_view(options, call).await
     }
 
+    /// See [`ReadAndWrite::confirm_gets`]. It reads nothing.
+    pub(crate) async fn confirm_gets(&self, options: ReadOptions, call: Call) -> Result<bool, Failure> {
+        self.node.confirm_gets(options, call).await
+    }
+
     pub(crate) fn get_value_in(
         &self,
         view: &MapsView,

@@ -51,7 +51,7 @@ fn wait_together(first: &Checked<GetValueInput>, get: &Checked<GetValueInput>) -
 pub(super) enum Waited {
     Finished(FinishedRequest),
     Readable(MapsView, Group),
-    /// The gets have to wait one by one.
+    /// The gets go on one by one.
     Separate(Group),
 }
 
@@ -68,15 +68,21 @@ pub(super) async fn wait<N: ReadAndWrite>(calls: Arc<Calls<N>>, caller: Caller, 
     {
         let (first, last) = (first.input(), last.input());
         let call = Call { deadline: last.call.deadline, ..first.call.clone() };
-        let caller_rights = CallerRights { caller: &caller, rights };
-        match calls.node.authorize(caller_rights).open_view(first.options, call).await {
+        let node = calls.node.authorize(CallerRights { caller: &caller, rights });
+        let failure = match node.open_view(first.options, call.clone()).await {
             Ok(Some(view)) => return Waited::Readable(view, group),
-            Ok(None) => return Waited::Separate(group),
-            Err(failure) => {
-                // This view fails each get of the group with the same error.
-                return Waited::Readable(Box::new(move |_, _| Err(failure.clone())), group);
-            }
-        }
+            Ok(None) => match node.confirm_gets(first.options, call).await {
+                Ok(true) => {
+                    let gets = group.gets.into_iter().map(|(running, get)| (running, get.confirmed()));
+                    return Waited::Separate(Group { gets: gets.collect(), ..group });
+                }
+                Ok(false) => return Waited::Separate(group),
+                Err(failure) => failure,
+            },
+            Err(failure) => failure,
+        };
+        // This view fails each get of the group with the same error.
+        return Waited::Readable(Box::new(move |_, _| Err(failure.clone())), group);
     }
     match group.gets.pop() {
         Some((running, get)) if group.gets.is_empty() => {

@@ -1,0 +1,71 @@
+//! Lets a thread read keys only from memory and the page cache, while the disk loads what is missing.
+
+use std::cell::Cell;
+
+/// A part of a file that an [`attempt`] did not find in memory. The disk has begun to load it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Miss(Place);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Place {
+    Block { table: u64, offset: u64 },
+    Value { address: u64 },
+}
+
+#[derive(Clone, Copy)]
+struct Attempt {
+    awaited: Option<Miss>,
+    first_miss: Option<Miss>,
+    may_have_waited: bool,
+}
+
+thread_local! {
+    static ATTEMPT: Cell<Option<Attempt>> = const { Cell::new(None) };
+}
+
+/// Runs `read`, which must change nothing. It waits for the disk only for `awaited`, the miss of an earlier attempt.
+/// Ranges, and tables of some rare kinds, may still wait.
+///
+/// # Errors
+/// If something else had to come from the disk. `read` then gets an error that [says so](crate::EngineError::is_miss).
+pub fn attempt<T>(awaited: Option<Miss>, read: impl FnOnce() -> T) -> Result<T, Miss> {
+    /// Also after a panic, since the thread may belong to a pool.
+    struct Restore(Option<Attempt>);
+    impl Drop for Restore {
+        fn drop(&mut self) {
+            ATTEMPT.set(self.0);
+        }
+    }
+    let _restore =
+        Restore(ATTEMPT.replace(Some(Attempt { awaited, first_miss: None, may_have_waited: false })));
+    let result = read();
+    ATTEMPT.get().and_then(|attempt| attempt.first_miss).map_or(Ok(result), Err)
+}
+
+/// A first [`attempt`].
+pub fn without_waiting<T>(read: impl FnOnce() -> T) -> Option<T> {
+    attempt(None, read).ok()
+}
+
+/// Whether this thread is in an [`attempt`] that has missed something.
+pub fn has_missed() -> bool {
+    ATTEMPT.get().is_some_and(|attempt| attempt.first_miss.is_some())
+}
+
+/// Whether this thread is in an [`attempt`] that has read a table which cannot miss.
+pub fn may_have_waited() -> bool {
+    ATTEMPT.get().is_some_and(|attempt| attempt.may_have_waited)
+}
+
+pub(super) fn note_possible_wait() {
+    ATTEMPT.set(ATTEMPT.get().map(|attempt| Attempt { may_have_waited: true, ..attempt }));
+}
+
+pub(super) fn may_wait(place: Place) -> bool {
+    ATTEMPT.get().is_none_or(|attempt| attempt.awaited == Some(Miss(place)))
+}
+
+pub(super) fn note_miss(place: Place) {
+    let with_miss = |it: Attempt| Attempt { first_miss: it.first_miss.or(Some(Miss(place))), ..it };
+    ATTEMPT.set(ATTEMPT.get().map(with_miss));
+}
