@@ -287,13 +287,15 @@ impl Shared {
             if progress.closing || progress.failed.is_some() {
                 return Ok(());
             }
+            let (flushed, may_need_merge) = (progress.flushed, progress.may_need_merge);
+            drop(progress);
+            // Freeing can take many steps, so regular merges take turns with them.
             if Instant::now() >= next_check {
-                drop(progress);
                 next_check = self.free_removed(store, &mut removals)?;
+            }
+            if !may_need_merge {
                 continue;
             }
-            let flushed = progress.flushed;
-            drop(progress);
             // This may wait for the disk, so it must not hold the lock that [`Self::progress`] takes.
             let runs = store.runs();
             self.change(|progress| progress.runs = runs);

@@ -30,6 +30,7 @@
 //!   (`no_slice_overlaps_two_tables_of_the_last_level`)
 //! - A merge takes the level that exceeds its limit the most, and below the first level the smallest possible set of
 //!   tables. (`merges_write_no_more_than_predicted`)
+//! - `PullDown` merges two whole levels. (`a_level_is_lowered_to_the_last_but_one`)
 //! - lsm-tree stores a checksum of each whole table file, and leaves it to the caller to verify it.
 //!   (`the_files_of_an_intact_engine_match_their_checksums`, `a_changed_byte_anywhere_in_a_file_is_found`)
 //! - The file `current` has the number and the checksum of the list of tables.
@@ -44,6 +45,7 @@
 //! - Versions are registered under a lock, so a question about the tree may wait for the disk.
 //! - A failed ingestion or merge leaves the tree in memory as it was. A merge creates its filter before its first table,
 //!   and finishes it before its commit, without holding a lock that an ingestion needs.
+//! - A merge below the first level reads at most 50 tables of the lower level.
 //! - Keys of an ingestion that do not ascend cause a panic.
 //! - A merge of the first level starts a new level if the last one is full, which takes 256 MiB or more.
 

@@ -9,9 +9,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use lsm_tree::compaction::Leveled;
+use lsm_tree::compaction::{Leveled, PullDown};
 use lsm_tree::{AbstractTree, AnyTree, SequenceNumberCounter, Slice};
 use rustix::fs::statvfs;
 
@@ -44,6 +45,9 @@ const KEY_BYTES_MAX: usize = u16::MAX as usize;
 /// With this many runs, tables are merged even if the disk is nearly full: more runs would soon make the tree
 /// unreadable.
 const RUNS_TO_FORCE_MERGE: usize = 64;
+/// Large tables are merged for their removed rows only after this time without a flush. Until then, regular merges take
+/// these rows down, and further merges would slow the writes.
+const QUIET_MIN: Duration = Duration::from_secs(3);
 /// Allows the last level to be any number of times larger than the one above it.
 const LEVEL_RATIO_MAX: f32 = 1e9;
 /// The maximum size of a row in a table in addition to key and value.
@@ -77,6 +81,7 @@ pub(crate) struct Tables {
     free_before_bytes: AtomicU64,
     /// Whether tables are merged a few at a time, because the remaining rows did not fit on the disk beside them.
     merges_in_parts: AtomicBool,
+    last_flush: Mutex<Instant>,
     _lock: DirectoryLock,
 }
 
@@ -124,6 +129,7 @@ impl Tables {
             needs: Mutex::default(),
             free_before_bytes: AtomicU64::default(),
             merges_in_parts: AtomicBool::default(),
+            last_flush: Mutex::new(Instant::now()),
             _lock: lock,
         };
         *locked(&tables.needs) = tables.stats().needs();
@@ -318,11 +324,15 @@ impl Tables {
         let (before, watermark) = (self.tree.current_version().id(), self.visible.get().saturating_sub(1));
         let leveled = Leveled::default;
         self.changes.run(&self.tree, "merge tables", || match merge {
-            Merge::Regular { level_tables } => {
-                let levels = leveled().with_l0_threshold(level_tables).with_table_target_size(TABLE_BYTES);
+            Merge::Regular { level_tables, table_bytes } => {
+                let levels = leveled().with_l0_threshold(level_tables).with_table_target_size(table_bytes);
                 self.tree.compact(Arc::new(levels), watermark)
             }
             Merge::All => self.tree.major_compact(TABLE_BYTES, watermark),
+            Merge::Lower { level } => {
+                let above_last = self.tree.tree_config().level_count - 2;
+                self.tree.compact(Arc::new(PullDown(level, above_last)), watermark)
+            }
             // With this threshold every level counts as too large, and the last of them is merged first.
             Merge::Part { table_bytes } => {
                 let parts = leveled().with_l0_threshold(0).with_table_target_size(table_bytes);
@@ -407,6 +417,7 @@ impl Store for Arc<Tables> {
         })?;
         self.show_latest();
         *locked(&self.needs) = self.stats().needs();
+        *locked(&self.last_flush) = Instant::now();
         Ok(())
     }
 
@@ -417,35 +428,41 @@ impl Store for Arc<Tables> {
 
     fn merge_some(&self) -> Result<bool, EngineError> {
         let (stats, room) = (self.stats(), self.room()?);
+        if stats.cheap_merge(&room).map_or(Ok(false), |merge| self.merge(merge))? {
+            return Ok(true);
+        }
         if stats.is_merge_premature(&room) {
             return Ok(false);
         }
-        let regular = Merge::Regular { level_tables: stats.level_tables(&room) };
-        let forced = (self.runs() >= RUNS_TO_FORCE_MERGE).then_some(regular);
+        let forced = (self.runs() >= RUNS_TO_FORCE_MERGE).then(|| stats.regular_merge(&room));
         stats.next_merge(&room).or(forced).map_or(Ok(false), |merge| self.merge(merge))
     }
 
     /// Frees the space of removed rows: in one merge if its output fits, or else in parts if the disk is nearly full.
+    /// Large tables are merged in parts while there is space, so that other merges need not wait.
     fn free_space(&self) -> Result<Freed, EngineError> {
         self.remove_replaced()?;
         let (stats, room) = (self.stats(), self.room()?);
         // A merge frees nothing of what a slow reader holds, and its copy must not use up the reserve.
         let is_held = self.sets.shared_bytes() > if room.is_low { 0 } else { stats.bytes() / 2 };
-        if is_held || !(stats.is_worth_merging(&room) || self.index_needs_merge(&stats)) {
+        let index_needs_merge = self.index_needs_merge(&stats);
+        let is_large = stats.bytes() > MERGE_ALL_BYTES_MAX && !room.is_low && !index_needs_merge;
+        let is_busy = is_large && locked(&self.last_flush).elapsed() < QUIET_MIN;
+        if is_held || is_busy || !(stats.is_worth_merging(&room) || index_needs_merge) {
             self.merges_in_parts.store(false, Ordering::Relaxed);
             return Ok(Freed::All);
         }
         let bytes_max = room.merge_bytes_max();
         // Unless the disk is nearly full, leave half of the space to client writes.
         let bytes_max = if room.is_low { bytes_max } else { bytes_max / 2 };
-        if !self.merges_in_parts.load(Ordering::Relaxed) {
+        if !is_large && !self.merges_in_parts.load(Ordering::Relaxed) {
             if stats.bytes() <= bytes_max || self.rows_fit(bytes_max)? {
                 self.merge(Merge::All)?;
                 return Ok(Freed::All);
             }
             self.merges_in_parts.store(room.is_low, Ordering::Relaxed);
         }
-        match stats.next_part(&room).filter(|_| room.is_low) {
+        match stats.next_part(&room).filter(|_| room.is_low || is_large) {
             Some(part) if self.merge(part)? => Ok(Freed::Some),
             _ => {
                 self.merges_in_parts.store(false, Ordering::Relaxed);
@@ -553,7 +570,6 @@ impl TableWriter for Once<'_> {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
-    use std::time::{Duration, Instant};
 
     use super::*;
 
@@ -695,6 +711,19 @@ mod tests {
             parts += 1;
         }
         assert!(parts > 1);
+    }
+
+    #[test]
+    fn a_level_is_lowered_to_the_last_but_one() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = open(directory.path());
+        for (keys, level) in [(0..30, 6), (0..20, 5), (10..40, 3)] {
+            ingestion_of(&tables, keys).finish().unwrap();
+            tables.tree.compact(Arc::new(lsm_tree::compaction::MoveDown(0, level)), 0).unwrap();
+        }
+        assert!(tables.merge(Merge::Lower { level: 3 }).unwrap());
+        assert_eq!(Vec::from_iter(tables.stats().levels.iter().map(Vec::len)), [0, 0, 0, 0, 0, 1, 1]);
+        assert_eq!(tables.view().range(Part::Rows, b"a", b"z").count(), 40);
     }
 
     #[test]

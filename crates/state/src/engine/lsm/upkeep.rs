@@ -2,8 +2,8 @@
 //!
 //! A merge writes new tables before it removes the old ones, so it needs free space. Removed rows take space until a
 //! merge reaches the last level. Regular merges are triggered by writes and may never get there: a nearly full disk
-//! refuses writes, and an emptied map has none. In this case, all tables are merged at once if the remaining rows fit
-//! beside them. Otherwise, a few are merged at a time:
+//! refuses writes, and an emptied map has none. In this case, all tables are merged at once if that is quick and the
+//! remaining rows fit beside them. Otherwise, a few are merged at a time:
 //!
 //! ```text
 //! first level   ────────── removed rows ──────────      [Merge::Slice] writes them as small tables
@@ -19,6 +19,8 @@ use bytes::Bytes;
 
 /// The size of the tables that merges write, in bytes.
 pub(super) const TABLE_BYTES: u64 = 64 << 20;
+/// See [`TableStats::regular_merge`].
+const SMALL_TABLE_BYTES: u64 = 16 << 20;
 /// [`TableStats::level_tables`] is the size of all tables divided by `BYTES_PER_LEVEL_TABLE`, within `LEVEL_TABLES`.
 const LEVEL_TABLES: RangeInclusive<u8> = 4..=12;
 const BYTES_PER_LEVEL_TABLE: u64 = 128 << 20;
@@ -41,6 +43,8 @@ const LOG_BYTES: u64 = 32 << 20;
 const PART_BYTES_MIN: u64 = 8 << 20;
 const PART_BYTES_MAX: u64 = 64 << 20;
 const PARTS_MAX: u64 = 256;
+/// lsm-tree makes no partial merge that reads more than this many times the size of the tables that it writes.
+const PART_TABLES_MAX: u64 = 50;
 
 /// The minimum size of slices, in bytes, and their maximum number. Each table boundary of the last level can add one
 /// more slice.
@@ -77,6 +81,8 @@ pub(super) enum Merge {
     Regular {
         /// See [`TableStats::level_tables`].
         level_tables: u8,
+        /// The size of the tables that it writes, in bytes.
+        table_bytes: u64,
     },
     /// Merges all tables into the last level.
     All,
@@ -86,6 +92,8 @@ pub(super) enum Merge {
         /// In bytes.
         table_bytes: u64,
     },
+    /// Merges this level and the last but one, into the latter. The levels between them are empty.
+    Lower { level: u8 },
     /// Merges the smallest possible set of tables of the last two levels into tables of this size. Later merges can
     /// then be smaller.
     Part {
@@ -161,8 +169,7 @@ impl TableStats {
         let bytes = self.bytes();
         let last_level_bytes = self.levels.last().map_or(0, |level| bytes_of(level));
         let has_many_overwrites = room.is_low && bytes - last_level_bytes > bytes / 8;
-        (bytes <= MERGE_ALL_BYTES_MAX || room.is_low)
-            && (has_many_overwrites || self.frees_much(self.removed, room))
+        has_many_overwrites || self.frees_much(self.removed, room)
     }
 
     /// Whether a merge is worthwhile if this many rows are removed.
@@ -187,12 +194,40 @@ impl TableStats {
     /// The next merge after writes, or a smaller one if there is no space for it. `None`: there is no space for that
     /// either.
     pub(super) fn next_merge(&self, room: &Room) -> Option<Merge> {
-        let level_tables = self.level_tables(room);
-        if room.is_enough_for(self.regular_merge_bytes(level_tables)) {
-            Some(Merge::Regular { level_tables })
+        if room.is_enough_for(self.regular_merge_bytes(self.level_tables(room))) {
+            Some(self.regular_merge(room))
         } else {
             self.next_part(room)
         }
+    }
+
+    /// While the level above the last one is small, it gets small tables. Its first table also has the applied position,
+    /// so it spans all older keys, and stays when a [cheap merge](Self::cheap_merge) takes the others.
+    pub(super) fn regular_merge(&self, room: &Room) -> Merge {
+        let level_tables = self.level_tables(room);
+        let level_bytes = |table_bytes| u64::from(level_tables) * table_bytes;
+        let is_small = self.split().is_some_and(|(_, above, last)| {
+            bytes_of(above) <= level_bytes(SMALL_TABLE_BYTES) && bytes_of(last) > level_bytes(TABLE_BYTES)
+        });
+        Merge::Regular { level_tables, table_bytes: if is_small { SMALL_TABLE_BYTES } else { TABLE_BYTES } }
+    }
+
+    /// A merge into the last level before the level above it is full, if some merge would move down more than it
+    /// rewrites. That happens with ascending keys. Otherwise, each merge of the first level would write them again.
+    pub(super) fn cheap_merge(&self, room: &Room) -> Option<Merge> {
+        let (first, above, last) = self.split()?;
+        // The first level must not wait for ever.
+        if room.is_low || first.len() >= 2 * usize::from(*LEVEL_TABLES.end()) {
+            return None;
+        }
+        let overlaps =
+            |table: &Extent| last.iter().any(|it| it.first <= table.last && table.first <= it.last);
+        // lsm-tree may choose smaller merges first.
+        let is_cheap = |(upper_bytes, lower_bytes)| {
+            upper_bytes > lower_bytes && room.is_enough_for(upper_bytes + lower_bytes)
+        };
+        (!above.iter().all(overlaps) || merges(above, last).any(is_cheap))
+            .then_some(Merge::Part { table_bytes: TABLE_BYTES })
     }
 
     /// The number of tables at which the first level is merged; the next level grows to as many full tables. With larger
@@ -210,10 +245,16 @@ impl TableStats {
 
     /// The next merge of a few tables. `None`: there is no space for it, or nothing to merge.
     pub(super) fn next_part(&self, room: &Room) -> Option<Merge> {
-        if self.part_bytes().is_some_and(|bytes| room.is_enough_for(bytes)) {
-            let last_bytes = self.levels.last().map_or(0, |level| bytes_of(level));
-            let table_bytes = (last_bytes / PARTS_MAX).clamp(PART_BYTES_MIN, PART_BYTES_MAX);
+        let last_bytes = self.levels.last().map_or(0, |level| bytes_of(level));
+        let table_bytes = (last_bytes / PARTS_MAX).clamp(PART_BYTES_MIN, PART_BYTES_MAX);
+        let bytes_max = room.merge_bytes_max().min(PART_TABLES_MAX * table_bytes);
+        if self.part_bytes().is_some_and(|bytes| bytes <= bytes_max) {
             return Some(Merge::Part { table_bytes });
+        }
+        if let [_, between @ .., above, _] = &self.levels[..]
+            && let Some((level, tables)) = (1..).zip(between).filter(|(_, tables)| !tables.is_empty()).last()
+        {
+            return room.is_enough_for(bytes_of(tables) + bytes_of(above)).then_some(Merge::Lower { level });
         }
         let Slices { table_bytes, bytes } = self.slices().filter(|slices| self.is_worth_slicing(slices))?;
         room.is_enough_for(bytes).then_some(Merge::Slice { table_bytes })
@@ -291,18 +332,22 @@ fn bytes_of(level: &[Extent]) -> u64 {
     level.iter().map(|table| table.bytes).sum()
 }
 
-/// The size of the smallest possible merge of `upper` into `lower`, if any: one or more adjacent tables of `lower`, and
-/// all tables of `upper` within their key range. The tables of each level are sorted and do not overlap.
 fn smallest_merge_bytes(upper: &[Extent], lower: &[Extent]) -> Option<u64> {
-    let from = |first: usize| {
+    merges(upper, lower).map(|(upper_bytes, lower_bytes)| upper_bytes + lower_bytes).min()
+}
+
+/// What the possible merges of `upper` into `lower` read of each, in bytes: the fewest adjacent tables of `lower` from
+/// each one on, and all tables of `upper` within their key range. The tables of each level are sorted and do not overlap.
+fn merges<'a>(upper: &'a [Extent], lower: &'a [Extent]) -> impl Iterator<Item = (u64, u64)> + 'a {
+    let from = move |first: usize| {
         let upper = &upper[upper.partition_point(|table| table.first < lower[first].first)..];
         let nearest = upper.first()?;
         let count = 1 + lower[first..].iter().position(|table| table.last >= nearest.last)?;
         let lower = &lower[first..first + count];
         let between = upper.iter().take_while(|table| table.last <= lower[count - 1].last);
-        Some(bytes_of(lower) + between.map(|table| table.bytes).sum::<u64>())
+        Some((between.map(|table| table.bytes).sum::<u64>(), bytes_of(lower)))
     };
-    (0..lower.len()).filter_map(from).min()
+    (0..lower.len()).filter_map(from)
 }
 
 #[cfg(test)]
@@ -348,7 +393,10 @@ mod tests {
         assert_eq!(with(2_000).level_tables(&room(9_000, true)), 4, "the reserve is not for larger levels");
         let copied = stats([vec![], vec![], vec![table("a", "z", 64); 480]], 1, 0);
         assert_eq!([5_000, 19_000].map(|free| copied.level_tables(&room(free, false))), [4, 12]);
-        assert_eq!(with(2_000).next_merge(&room(9_000, false)), Some(Merge::Regular { level_tables: 12 }));
+        let regular = |table_bytes| Some(Merge::Regular { level_tables: 12, table_bytes });
+        assert_eq!(with(2_000).next_merge(&room(9_000, false)), regular(SMALL_TABLE_BYTES));
+        let grown = stats([vec![], vec![table("a", "z", 193)], vec![table("a", "z", 2_000)]], 1, 0);
+        assert_eq!(grown.next_merge(&room(9_000, false)), regular(TABLE_BYTES));
         let merge_mib = |mib, tables| with(mib).regular_merge_bytes(tables) / MIB;
         assert_eq!(merge_mib(300, 7), 0, "the first level is not full");
         assert_eq!(merge_mib(300, 6), 180 + 300, "the last level is not full");
@@ -382,7 +430,7 @@ mod tests {
         let whole = stats([fresh(), vec![], last()], 1, 0);
         assert_eq!(
             [336, 335, 145].map(|free| next(&whole, free)),
-            [Some(Merge::Regular { level_tables: 4 }), Some(slice), Some(slice)]
+            [Some(Merge::Regular { level_tables: 4, table_bytes: TABLE_BYTES }), Some(slice), Some(slice)]
         );
         assert_eq!(next(&whole, 144), None);
         let above = vec![table("b", "c", 2), table("d", "k", 2), table("r", "s", 2)];
@@ -444,6 +492,34 @@ mod tests {
         let hidden = || [vec![table("a", "z", 16)], vec![], vec![table("a", "z", 64)]];
         assert!(worth(stats(hidden(), 100, 0), true) && !worth(stats(hidden(), 100, 0), false));
         let huge = || stats([vec![], vec![], vec![table("a", "z", 5_000)]], 80_000, 80_000);
-        assert!(worth(huge(), true) && !worth(huge(), false), "so large a merge delays all others");
+        assert!(worth(huge(), true) && worth(huge(), false));
+    }
+
+    #[test]
+    fn rows_move_down_early_if_that_rewrites_little() {
+        let last = || vec![table("a", "c", 64), table("d", "f", 64), table("k", "z", 64)];
+        let is_cheap = |above, room| stats([vec![], above, last()], 1, 0).cheap_merge(&room).is_some();
+        let ascending = || vec![table("b", "c", 1), table("n", "o", 64), table("p", "z", 9)];
+        assert!(is_cheap(ascending(), room(9_000, false)));
+        assert!(!is_cheap(ascending(), room(200, false)) && !is_cheap(ascending(), room(9_000, true)));
+        assert!(is_cheap(vec![table("g", "h", 1)], room(9_000, false)), "it only moves");
+        assert!(!is_cheap(vec![table("a", "e", 64), table("f", "z", 64)], room(9_000, false)), "random keys");
+        assert!(!is_cheap(vec![], room(9_000, false)));
+        let backlog = stats([vec![table("a", "z", 9); 24], ascending(), last()], 1, 0);
+        assert_eq!(backlog.cheap_merge(&room(9_000, false)), None);
+    }
+
+    #[test]
+    fn parts_reach_the_rows_of_all_levels_and_of_wide_tables() {
+        let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
+        let extent = |first, last| Extent { first: key(first), last: key(last), bytes: 64 * MIB };
+        let next = |upper: Vec<Extent>, above: Vec<Extent>| {
+            let last = (0..256).map(|number| extent(number, number)).collect();
+            let levels = vec![vec![], upper, vec![], above, last];
+            TableStats { levels, rows: 1, removed: 1 }.next_part(&room(90_000, false))
+        };
+        assert!(matches!(next(vec![extent(0, 9)], vec![extent(0, 48)]), Some(Merge::Part { .. })));
+        assert_eq!(next(vec![extent(0, 9)], vec![extent(0, 49)]), Some(Merge::Lower { level: 1 }));
+        assert!(matches!(next(vec![], vec![extent(0, 49)]), Some(Merge::Slice { .. })));
     }
 }
