@@ -6,7 +6,7 @@ from pathlib import Path
 # What a run leaves free.
 SPARE_GB = 15
 # The size of a data directory or a backup, for each byte of keys and values.
-COPY_FACTOR = 1.05
+COPY_FACTOR = 1.1
 # The log of a server, and its replaced rows and merges: see "Disk space" in docs/planning.md.
 LOG_GB = 0.2
 MERGES_GB_MAX = 3

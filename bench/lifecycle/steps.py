@@ -1,14 +1,13 @@
 """The steps in the life of a map, with the commands of the manual."""
 
 import re
-import sys
 import time
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from . import bystander, drain, space
+from . import bystander
 from .cluster import Cluster
 from .contents import Contents
 from .failure import Failure, wait_until
@@ -133,17 +132,9 @@ class Steps:
         self._require_backup()
         key = next(iter(self.contents.sample))
         self.cluster.run(Progress(), "del", key)
-        words = [str(self.cluster.program), "revert", str(self.backup_file), key, "--yes"]
-        if space.usable_gb(self.cluster.folder) < space.COPY_FACTOR * self.contents.gb:
-            self.report.note("`revert` reads the backup from a pipe that frees its space: a copy of it would not fit.")
-            pipeline = '"$0" -I "$1" "$2" | "$3" revert - "$4" --yes'
-            words = ["sh", "-c", pipeline, sys.executable, drain.__file__, str(self.backup_file), words[0], key]
         try:
-            with (
-                self.meter.measure("`revert` of one key", self.contents.gb) as row,
-                self.cluster.running(row.progress, words) as command,
-            ):
-                command.wait()
+            with self.meter.measure("`revert` of one key", self.contents.gb) as row:
+                self.cluster.run(row.progress, "revert", str(self.backup_file), key, "--yes")
         except Failure:
             # The later steps need the key.
             self.cluster.api(self.cluster.servers[0]).put("", key, self.contents.sample[key].value)

@@ -142,7 +142,7 @@ pub use rows::tracker::Tracked;
 pub use rows::whole_hash::WHOLE_HASH_BYTES_MAX;
 #[doc(hidden)]
 pub use snapshot::{
-    CHUNK_BYTES_MAX, CHUNK_HEAD_BYTES, Discarded, OfNewCluster, SnapshotChunks, SnapshotError,
+    CHUNK_BYTES_MAX, CHUNK_HEAD_BYTES, Discarded, Excerpt, OfNewCluster, SnapshotChunks, SnapshotError,
     SnapshotHeader, SnapshotInstall, SnapshotReader, chunk_bytes,
 };
 #[doc(hidden)]

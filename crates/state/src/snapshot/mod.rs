@@ -20,6 +20,7 @@
 
 mod chunk;
 mod error;
+mod excerpt;
 mod header;
 mod install;
 mod kinds;
@@ -30,6 +31,7 @@ mod rows;
 
 pub use chunk::{CHUNK_BYTES_MAX, CHUNK_HEADER_BYTES as CHUNK_HEAD_BYTES, chunk_bytes};
 pub use error::SnapshotError;
+pub use excerpt::Excerpt;
 pub use header::SnapshotHeader;
 pub use install::SnapshotInstall;
 pub use kinds::{Discarded, OfNewCluster};

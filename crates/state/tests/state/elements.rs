@@ -3,13 +3,15 @@
 use raftmap_state::limits::DROPPED_ROWS_PER_ENTRY;
 use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    AddEntry, Damage, ElementChanges, ElementsEntry, Engine, ExtendEntry, Get, LEVEL, LEVEL_OF_ELEMENTS,
-    MapName, MemoryEngine, Operation, ReadError, Refusal, RenameEntry, Scan, Snapshot, WriteRequest,
+    AddEntry, Damage, ElementChanges, ElementsEntry, Engine, Excerpt, ExtendEntry, Get, KeyRange, LEVEL,
+    LEVEL_OF_ELEMENTS, MapName, MemoryEngine, MemoryIngest, Operation, ReadError, Refusal, RenameEntry, Scan,
+    Snapshot, WriteRequest,
 };
 
 use crate::common::{
     Server, at, bytes, delete, open, put, scan_with_elements, timeless, txn, write, write_to,
 };
+use crate::snapshots::{chunks_of, install};
 
 const MANY: usize = 10 * DROPPED_ROWS_PER_ENTRY;
 
@@ -172,5 +174,29 @@ fn reading_hashes_counts_towards_the_size_of_a_response_even_if_they_are_too_lar
         assert!(reader.get(&get(&["a"]), 1000).is_ok());
         let page = reader.scan(&Scan::default()).unwrap().next_page(1000).unwrap();
         assert_eq!((page.records.len(), page.more), (1, true));
+    }
+}
+
+#[test]
+fn an_excerpt_has_the_selected_keys_with_their_elements_and_little_else() {
+    let (_, mut server) = server();
+    for (map, count) in [("", 3), ("carts", 5), ("other", MANY)] {
+        let keys = vec![fill("a", MANY), fill("b", count), fill("bb", MANY), fill("c", 0), fill("d", MANY)];
+        server.run(&timeless(write_to(map, run(keys)))).unwrap();
+    }
+    let snapshot = server.machine.reader().snapshot().unwrap();
+    let ranges =
+        [("b", "ba"), ("c", "d")].map(|(start, end)| KeyRange { start: bytes(start), end: bytes(end) });
+    for map in ["", "carts"].map(|name| MapName::new(name).unwrap()) {
+        let ingest = Excerpt::new(MemoryIngest::default(), map.clone(), ranges.to_vec());
+        let machine = install(snapshot.header_bytes(), &chunks_of(&snapshot, 4096), ingest).unwrap();
+        let selected = |machine| {
+            let keys = scan_with_elements(machine, &map).into_iter();
+            Vec::from_iter(keys.filter(|(record, _)| record.key == "b" || record.key == "c"))
+        };
+        assert_eq!((selected(&machine).len(), selected(&machine)), (2, selected(&server.machine)));
+        assert_eq!(machine.reader().maps().unwrap(), server.machine.reader().maps().unwrap());
+        let copy = chunks_of(&machine.reader().snapshot().unwrap(), 4096);
+        assert!(copy.concat().len() < 2000, "the rows of other keys are left out");
     }
 }

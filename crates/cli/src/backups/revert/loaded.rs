@@ -3,7 +3,9 @@
 use bytes::Bytes;
 use raftmap::backup::BackupSummary;
 use raftmap_redis::dump::SavedHash;
-use raftmap_state::{DiskEngine, KeyRange, MapName, Reader, Record, Scan, ScanCursor, StateMachine};
+use raftmap_state::{
+    DiskEngine, Excerpt, Ingest, KeyRange, MapName, Reader, Record, Scan, ScanCursor, StateMachine,
+};
 
 use crate::backups::backup_file::BackupFile;
 use crate::backups::cluster_label::ClusterLabel;
@@ -22,11 +24,23 @@ pub(super) fn only(start: Bytes) -> KeyRange {
     KeyRange { end: [&start[..], &[0]].concat().into(), start }
 }
 
+fn load<I: Ingest>(
+    file: &BackupFile,
+    ingest: I,
+) -> Result<(BackupSummary, StateMachine<I::Engine>), Failure> {
+    let (summary, install) = file.read(ingest)?;
+    Ok((summary, install.finish().map_err(unusable_copy)?))
+}
+
 impl Loaded {
-    pub(super) fn of(file: &BackupFile) -> Result<Self, Failure> {
+    /// Verifies the whole file. With `part`, it keeps only these ranges of this map.
+    pub(super) fn of(file: &BackupFile, part: Option<(MapName, Vec<KeyRange>)>) -> Result<Self, Failure> {
         let (folder, fresh) = temporary_engine("revert")?;
-        let (summary, install) = file.read(fresh.ingest().map_err(unusable_copy)?)?;
-        let machine = install.finish().map_err(unusable_copy)?;
+        let ingest = fresh.ingest().map_err(unusable_copy)?;
+        let (summary, machine) = match part {
+            Some((map, ranges)) => load(file, Excerpt::new(ingest, map, ranges))?,
+            None => load(file, ingest)?,
+        };
         Ok(Self { summary, reader: machine.reader(), _machine: machine, _folder: folder })
     }
 

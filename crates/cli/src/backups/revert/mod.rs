@@ -1,6 +1,6 @@
 //! `raftmap revert`.
 //!
-//! The backup is loaded into a temporary state machine, which verifies all of it. `compare` compares that with
+//! The backup is verified, and its selected keys are loaded into a temporary state machine. `compare` compares that with
 //! the cluster, `plan` lists the keys to change, and `write` changes them. So a repeat finds what an interruption has
 //! left.
 //!
@@ -58,7 +58,7 @@ Examples:
 /// as it is if it only expires later, or if another client writes it in the meantime. These are ordinary writes with new revisions,
 /// and not one atomic step. If the command is interrupted, run it again.
 ///
-/// The whole backup is verified first, and needs its size in TMPDIR. It may be compressed with gzip or zstd.
+/// The whole backup is verified first, and the selected keys need their size in TMPDIR. The backup may be compressed with gzip or zstd.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES), group = ArgGroup::new("selection").required(true))]
 pub(crate) struct Revert {
@@ -105,16 +105,21 @@ pub(crate) struct Revert {
     connect: ConnectArgs,
 }
 
+fn map_name(name: &str) -> Result<MapName, Failure> {
+    MapName::new(name).map_err(|error| Failure::Usage(error.to_string()))
+}
+
 impl Revert {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let (ranges, file) = (self.ranges()?, BackupFile::open(&self.file)?);
         // Loading can take minutes, so mistakes in these are reported first.
         self.connect.endpoints().and_then(|_| self.connect.security())?;
-        let mut backup = Loaded::of(&file)?;
+        let part = match self.all_maps {
+            true => self.connect.refuse_map().map(|()| None)?,
+            false => Some((map_name(&self.connect.map()?)?, ranges.clone())),
+        };
+        let mut backup = Loaded::of(&file, part)?;
         self.connect.block_on(async {
-            if self.all_maps {
-                self.connect.refuse_map()?;
-            }
             // The plan holds only for the cluster that it was made for.
             let client = self.connect.bulk_client().await?.pinned();
             let maps = self.maps(&client, &backup).await?;
@@ -177,10 +182,7 @@ impl Revert {
         } else {
             names.insert(self.connect.map()?);
         }
-        names
-            .iter()
-            .map(|name| MapName::new(name).map_err(|error| Failure::Usage(error.to_string())))
-            .collect()
+        names.iter().map(|name| map_name(name)).collect()
     }
 
     fn show(&self, backup: &Loaded, running: &ClusterLabel, plan: &Plan) -> Result<(), Failure> {
