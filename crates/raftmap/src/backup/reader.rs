@@ -6,7 +6,7 @@ use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
 use raftmap_raft::GroupId;
-use raftmap_state::{CHUNK_HEAD_BYTES, Ingest, SnapshotError, SnapshotInstall, chunk_bytes};
+use raftmap_state::{CHUNK_HEAD_BYTES, Discarded, Ingest, SnapshotError, SnapshotInstall, chunk_bytes};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::error::BackupError;
@@ -170,6 +170,20 @@ pub fn read_file<I: Ingest>(
     read: impl FnMut(u64),
 ) -> Result<(BackupSummary, SnapshotInstall<I>), BackupError> {
     read_from(File::open(path)?, ingest, read)
+}
+
+/// Reads the start of a file, up to its header. Also returns the bytes that it has read.
+pub(super) fn read_header(file: &mut impl Read) -> Result<(BackupHeader, io::Cursor<Vec<u8>>), BackupError> {
+    let (mut reader, mut start) = (BackupReader::new(Discarded), Vec::new());
+    while reader.header.is_none() {
+        let before = start.len();
+        let wanted = reader.part_bytes()?.unwrap_or(FIXED_BYTES) - before;
+        if file.take(wanted as u64).read_to_end(&mut start)? == 0 {
+            return Err(BackupError::Truncated { at: before as u64 });
+        }
+        reader.feed(&start[before..])?;
+    }
+    Ok((reader.header.expect("the loop has ended"), io::Cursor::new(start)))
 }
 
 /// Like [`read_file`], for any source of bytes.

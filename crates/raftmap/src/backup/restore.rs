@@ -15,7 +15,7 @@ use raftmap_state::{Discarded, DiskEngine, DiskOptions, EngineError, OfNewCluste
 use super::error::BackupError;
 use super::generation::{self, GenerationError, generation_of};
 use super::header::BackupHeader;
-use super::reader::{BackupSummary, read_from};
+use super::reader::{BackupSummary, read_from, read_header};
 use crate::access::tls::identity::{ClusterName, cluster_id};
 use crate::data_dir::{InitFailure, Unfinished, initial_identity};
 use crate::runtime::StateDirs;
@@ -138,8 +138,12 @@ pub fn restore_from<R: Read>(
     has_etcd_trust: bool,
     mut read: impl FnMut(u64),
 ) -> Result<(Identity, BackupSummary), RestoreError> {
-    let (summary, _) = read_from(open().map_err(BackupError::Io)?, Discarded, &mut read)?;
-    let BackupHeader { position: last, group, cluster, .. } = summary.header;
+    let identity = initial_identity(&plan.cluster, plan.node, plan.members)?;
+    let identity = if has_etcd_trust { identity.with_etcd_trust() } else { identity };
+    let mut file = open().map_err(BackupError::Io)?;
+    // Verifying can take minutes, so what the header decides is refused first.
+    let (header, start) = read_header(&mut file)?;
+    let BackupHeader { position: last, group, cluster, .. } = header;
     if cluster_id(&plan.cluster) == cluster {
         return Err(RestoreError::SameCluster(plan.cluster));
     }
@@ -150,8 +154,7 @@ pub fn restore_from<R: Read>(
         return Err(RestoreError::Empty);
     }
     let position = LogPosition { index: generation::starting_revision(last.index, generation)?, ..last };
-    let identity = initial_identity(&plan.cluster, plan.node, plan.members)?;
-    let identity = if has_etcd_trust { identity.with_etcd_trust() } else { identity };
+    let (summary, _) = read_from(start.chain(file), Discarded, &mut read)?;
     let identity = identity.restored(RestoredFrom { position, digest: summary.digest });
     let (_unfinished, file) = (Unfinished::clear(data_dir)?, open().map_err(BackupError::Io)?);
     init_restored(data_dir, &identity, |state| make_state(file, state, &summary, position.index, &mut read))?;

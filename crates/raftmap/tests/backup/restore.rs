@@ -144,10 +144,10 @@ fn a_damaged_file_creates_nothing() {
 #[test]
 fn a_file_that_changes_during_the_restore_creates_no_data_directory() {
     let fixture = Fixture::new();
-    let mut reads = 0;
-    let result = restore(&fixture.file, &fixture.data("data"), plan("new", 1), |_| {
-        reads += 1;
-        if reads == 1 {
+    let mut read_bytes = 0;
+    let result = restore(&fixture.file, &fixture.data("data"), plan("new", 1), |bytes| {
+        read_bytes += bytes;
+        if read_bytes == file().len() as u64 {
             let mut bytes = file();
             bytes[400] ^= 1;
             fs::write(&fixture.file, bytes).unwrap();
@@ -194,4 +194,10 @@ fn the_old_name_an_unknown_server_and_an_existing_directory_are_refused() {
     restored("new", 1).unwrap();
     let again = restored("new", 1).unwrap_err().to_string();
     assert!(again.contains("already the data directory of server 1"), "{again}");
+    let whole = fs::read(&fixture.file).unwrap();
+    fs::write(&fixture.file, &whole[..whole.len() - 1]).unwrap();
+    assert!(
+        matches!(restored("old", 1), Err(RestoreError::SameCluster(_))),
+        "before it reads the whole file"
+    );
 }
