@@ -170,7 +170,9 @@ pub(crate) fn progress_bar(bytes: u64, verb: &str) -> ProgressBar {
     if !stderr().is_terminal() {
         return ProgressBar::hidden();
     }
-    let template = format!("{{bar:40}} {{bytes}} of about {{total_bytes}} {verb}, {{bytes_per_sec}}");
+    // The size of a pipe is unknown.
+    let amount = if bytes == 0 { "{bytes}" } else { "{bar:40} {bytes} of about {total_bytes}" };
+    let template = format!("{amount} {verb}, {{bytes_per_sec}}");
     let style = ProgressStyle::with_template(&template);
     ProgressBar::new(bytes).with_style(style.expect("the template is well-formed"))
 }

@@ -44,12 +44,15 @@ impl BackupFile {
         if self.bytes.is_some() {
             return Ok(self);
         }
+        let bar = self.progress_bar(1);
         let mut copy = || {
             let mut file = tempfile::tempfile_in(folder)?;
-            Ok((io::copy(&mut self.file, &mut file)?, file))
+            Ok((io::copy(&mut bar.wrap_read(&mut self.file), &mut file)?, file))
         };
+        let copied = copy();
+        bar.finish_and_clear();
         let (bytes, file) =
-            copy().map_err(|error: io::Error| Failure::io("copy the backup to", folder, &error))?;
+            copied.map_err(|error: io::Error| Failure::io("copy the backup to", folder, &error))?;
         Ok(Self { path: self.path, file, bytes: Some(bytes) })
     }
 

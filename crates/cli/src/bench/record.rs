@@ -91,7 +91,7 @@ impl Recorder {
     }
 }
 
-fn progress_line() -> ProgressBar {
+pub(super) fn progress_line() -> ProgressBar {
     let style = ProgressStyle::with_template("{msg}").expect("the template is well-formed");
     ProgressBar::new_spinner().with_style(style)
 }

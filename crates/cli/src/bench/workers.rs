@@ -7,13 +7,14 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
+use indicatif::ProgressBar;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::keys::{Keys, key};
 use super::latencies::Measurements;
 use super::load::Load;
 use super::pace;
-use super::record::Recorder;
+use super::record::{Recorder, progress_line};
 use super::report::Report;
 use super::target::{Target, Targets};
 use crate::exit::Failure;
@@ -80,16 +81,26 @@ impl Load {
 
     /// Writes every key once, so that gets find a value.
     pub(super) async fn fill(&self, targets: &Targets) -> Result<(), Failure> {
-        let pool = pool();
-        try_join_all((0..FILLERS).map(|n| self.fill_share(targets, n, &pool))).await.map(drop)
+        let (pool, line) = (pool(), if self.progress { progress_line() } else { ProgressBar::hidden() });
+        let filled = try_join_all((0..FILLERS).map(|n| self.fill_share(targets, n, &pool, &line))).await;
+        line.finish_and_clear();
+        filled.map(drop)
     }
 
-    async fn fill_share(&self, targets: &Targets, n: u32, pool: &Bytes) -> Result<(), Failure> {
+    async fn fill_share(
+        &self,
+        targets: &Targets,
+        n: u32,
+        pool: &Bytes,
+        line: &ProgressBar,
+    ) -> Result<(), Failure> {
         let mut target = targets.of_client(n as usize).await?;
         let step = FILL_KEYS.min(FILL_BYTES / self.value_bytes.max(1)).max(1);
         for from in (n * step..self.keys).step_by((FILLERS * step) as usize) {
             let to = self.keys.min(from + step);
             target.put_many((from..to).map(|number| (key(number), self.value(pool))).collect()).await?;
+            line.inc((to - from).into());
+            line.set_message(format!("{} of {} keys written", line.position(), self.keys));
         }
         Ok(())
     }

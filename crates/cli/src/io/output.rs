@@ -82,6 +82,18 @@ pub(crate) fn aligned<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> Strin
     text
 }
 
+/// In whole MiB, rounded up.
+pub(crate) fn mib(bytes: u64) -> u64 {
+    bytes.div_ceil(1 << 20)
+}
+
+/// How much of a snapshot a server has received, by its own status.
+pub(crate) fn copy_progress(own: &raftmap_proto::v1::MemberStatus) -> Option<String> {
+    let of = if own.copy_bytes > 0 { format!(" of about {}", mib(own.copy_bytes)) } else { String::new() };
+    (own.copies_from > 0)
+        .then(|| format!("has copied {}{of} MiB from server {}", mib(own.copied_bytes), own.copies_from))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -357,21 +357,17 @@ fn difference(ahead_ms: i64) -> String {
 /// The progress of a server that copies data, and why a log is larger than usual.
 fn replication_notes(own: &MemberStatus) -> Vec<String> {
     let mut notes = Vec::new();
-    if own.copies_from > 0 {
-        let of =
-            if own.copy_bytes > 0 { format!(" of about {}", mib(own.copy_bytes)) } else { String::new() };
-        notes.push(format!("has copied {}{of} MiB from server {}", mib(own.copied_bytes), own.copies_from));
-    }
+    notes.extend(output::copy_progress(own));
     if !own.log_kept_for.is_empty() {
         let ids: Vec<_> = own.log_kept_for.iter().map(u64::to_string).collect();
         let servers = if ids.len() == 1 { "server" } else { "servers" };
-        notes.push(format!("keeps {} MiB of log for {servers} {}", mib(own.log_bytes), ids.join(", ")));
+        notes.push(format!(
+            "keeps {} MiB of log for {servers} {}",
+            output::mib(own.log_bytes),
+            ids.join(", ")
+        ));
     }
     notes
-}
-
-fn mib(bytes: u64) -> u64 {
-    bytes.div_ceil(1 << 20)
 }
 
 #[cfg(test)]

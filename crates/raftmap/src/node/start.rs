@@ -28,8 +28,8 @@ use crate::access::tls::config::Credentials;
 use crate::access::tls::identity::cluster_id;
 use crate::peers::{DescribeCluster, PeerLimits, PeersConfig, Security};
 use crate::runtime::{
-    AddressBook, ClusterClock, Driver, DriverHandles, Failstop, FetchWorker, FormationKeeper, Inbox,
-    InboxReceiver, IntegrityScanner, LogQueues, LogThread, Meters, NodeError, Published, Runtimes,
+    AddressBook, ClusterClock, Driver, DriverHandles, DropProgress, Failstop, FetchWorker, FormationKeeper,
+    Inbox, InboxReceiver, IntegrityScanner, LogQueues, LogThread, Meters, NodeError, Published, Runtimes,
     ScrubThread, SnapshotFetcher, StateDirs, StateKeeper, StateObserver, StateQueue, StateSource, Threading,
 };
 
@@ -334,6 +334,7 @@ fn start_state(
     let Shared { inbox, failstop, .. } = shared;
     let keeper = StateKeeper {
         lease_gauge: metrics::gauge!("raftmap_etcd_leases"),
+        drop_progress: DropProgress::default(),
         worker,
         slot: shared.state.clone(),
         dirs,

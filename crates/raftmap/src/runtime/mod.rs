@@ -19,6 +19,7 @@
 mod addresses;
 mod clocks;
 mod driver;
+mod drop_progress;
 mod failstop;
 mod formation;
 mod inbox;
@@ -38,6 +39,7 @@ mod workers;
 pub(crate) use addresses::AddressBook;
 pub use clocks::ClusterClock;
 pub(crate) use driver::{Driver, DriverHandles, Published};
+pub(crate) use drop_progress::DropProgress;
 pub(crate) use failstop::Failstop;
 pub use failstop::{LOST_MAJORITY, NodeError, NodeStop, StopCause};
 pub(crate) use formation::FormationKeeper;

@@ -23,6 +23,7 @@ use raftmap_state::{
 };
 use tokio::sync::oneshot;
 
+use super::drop_progress::DropProgress;
 use super::failstop::{Failstop, NodeError};
 use super::inbox::Inbox;
 use super::integrity_scan::IntegrityScanner;
@@ -399,6 +400,7 @@ pub(crate) struct StateKeeper {
     pub(crate) scanner: IntegrityScanner,
     pub(crate) failstop: Failstop,
     pub(crate) lease_gauge: metrics::Gauge,
+    pub(crate) drop_progress: DropProgress,
 }
 
 impl StateKeeper {
@@ -448,9 +450,10 @@ impl StateKeeper {
         Some(applied.map(|applied| self.report(applied, entries.len(), began)).map_err(NodeError::from))
     }
 
-    fn report(&self, applied: Event, entries: usize, began: Instant) {
+    fn report(&mut self, applied: Event, entries: usize, began: Instant) {
         self.inbox.event(applied);
         self.observer.applied();
+        self.drop_progress.note(self.worker.machine().dropped_keys(), began);
         self.lease_gauge.set(u32::try_from(self.worker.machine().lease_count()).unwrap_or(u32::MAX));
         metrics::histogram!("raftmap_apply_seconds").record(began.elapsed());
         metrics::counter!("raftmap_applied_entries_total").increment(entries as u64);

@@ -95,6 +95,10 @@ impl Maps {
         self.dropped.first_key_value().map(|(id, next)| (*id, next.clone()))
     }
 
+    pub(crate) fn is_dropping_map(&self) -> bool {
+        self.dropped.first_key_value().is_some_and(|(id, _)| !id.is_of_elements())
+    }
+
     /// Records that the rows of a dropped map before `next` were removed; `None`: all of its rows.
     pub(crate) fn removed_to(&mut self, id: MapId, next: Option<Bytes>) {
         match next {

@@ -80,7 +80,10 @@ impl<E: Engine> StateMachine<E> {
         overlay.order_maps();
         let mut left = DROPPED_ROWS_PER_ENTRY.max(overlay.entry_changes());
         loop {
-            left = left.saturating_sub(self.remove_rows(overlay, dropped, left)?.max(1));
+            let is_of_map = !dropped.0.is_of_elements();
+            let removed = self.remove_rows(overlay, dropped, left)?;
+            self.dropped_keys += if is_of_map { removed as u64 } else { 0 };
+            left = left.saturating_sub(removed.max(1));
             self.maps.drop_elements(overlay.take_dropped_elements());
             // One entry can drop the elements of many keys, so it also removes those of many.
             match self.maps.first_dropped() {
@@ -88,6 +91,12 @@ impl<E: Engine> StateMachine<E> {
                 _ => return Ok(()),
             }
         }
+    }
+
+    /// How many keys of dropped maps this instance has removed. `None`: none are left.
+    #[doc(hidden)]
+    pub fn dropped_keys(&self) -> Option<u64> {
+        self.maps.is_dropping_map().then_some(self.dropped_keys)
     }
 
     /// Removes up to `max` rows of a dropped map, from the key `first` on. Returns their number.

@@ -80,6 +80,8 @@ pub struct StateMachine<E: Engine> {
     awaited: AllAwaited,
     /// Whether the current batch dropped a map, which [`Self::recheck_awaited`] has to consider.
     dropped_map: bool,
+    /// See [`Self::dropped_keys`].
+    dropped_keys: u64,
     buffers: Buffers,
     /// A buffer for the encoded result of a write.
     result: Vec<u8>,
@@ -164,6 +166,7 @@ impl<E: Engine> StateMachine<E> {
             change_buffer: BytesMut::new(),
             awaited: AllAwaited::default(),
             dropped_map: false,
+            dropped_keys: 0,
             buffers: Buffers::default(),
             result: Vec::new(),
             stopped: false,

@@ -101,9 +101,11 @@ fn a_dropped_map_is_empty_at_once_and_its_rows_are_removed_later() {
         first.run(&at(300, Body::Time)).unwrap();
         first.append(Payload::Noop);
         first.catch_up(1);
+        assert!(first.machine.dropped_keys().is_some_and(|keys| keys >= DROPPED_ROWS_PER_ENTRY as u64));
         while first.machine.next_deadline_ms() == Some(0) {
             first.run(&at(2000, Body::Time)).unwrap();
         }
+        assert_eq!(first.machine.dropped_keys(), None);
         assert_eq!(keys(&first, map), ["00001"]);
         assert_eq!(keys(&first, "other").len(), 5);
 

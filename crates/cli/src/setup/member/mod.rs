@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use clap::{Args, Subcommand};
 use data_encoding::HEXLOWER;
 use raftmap::startup::{parse_id, parse_member};
+use raftmap::survey;
 use raftmap_client::cluster::{self, Members, Role};
 use raftmap_client::{Client, Error};
 use raftmap_log::ServerAddresses;
@@ -162,6 +163,10 @@ struct Wait {
 /// How often to check whether the server has become a voter.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+/// How often to print how much of a snapshot has arrived, and how long to wait for that figure.
+const COPY_INTERVAL: Duration = Duration::from_secs(3);
+const COPY_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The maximum time for a membership change to reach every running server.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -271,7 +276,7 @@ async fn add_server(
         let text = format!("server {id} is a learner; it becomes a voter when it has caught up");
         return output_format.print(&text, change("learner"));
     }
-    wait_until_voter(&client, id, replaces, Duration::from_secs(wait.seconds)).await?;
+    wait_until_voter(connect, &client, id, replaces, Duration::from_secs(wait.seconds)).await?;
     let text = match replaces {
         Some(removed) => format!("server {id} is a voter and replaces server {removed}"),
         None => format!("server {id} is a voter"),
@@ -282,13 +287,14 @@ async fn add_server(
 /// Waits until the server is a voter and the member that it replaces is removed. Prints the progress to standard error.
 /// The change has already started, so no failure from here on may say that it was not applied.
 async fn wait_until_voter(
+    connect: &ConnectArgs,
     client: &Client,
     id: NodeId,
     replaces: Option<NodeId>,
     timeout: Duration,
 ) -> Result<(), Failure> {
     let began = Instant::now();
-    let mut printed = String::new();
+    let (mut printed, mut copy_asked) = (String::new(), began);
     loop {
         let text = match progress(client, id, replaces).await {
             Ok(Progress::Voter) => return Ok(()),
@@ -308,6 +314,10 @@ async fn wait_until_voter(
             note!("{text}");
             printed = text;
         }
+        if copy_asked.elapsed() >= COPY_INTERVAL {
+            copy_progress(connect, client, id).await.inspect(|text| note!("server {id} {text}"));
+            copy_asked = Instant::now();
+        }
         if began.elapsed() >= timeout {
             return Err(Failure::OutcomeUnknown(format!(
                 "{printed}, after {} s; it becomes a voter when it has caught up: see `raftmap member list`",
@@ -316,6 +326,13 @@ async fn wait_until_voter(
         }
         tokio::time::sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Only the server itself knows how much it has copied. `None`: it copies nothing, or does not respond.
+async fn copy_progress(connect: &ConnectArgs, client: &Client, id: NodeId) -> Option<String> {
+    let address = find(&client.cluster_members().await.ok()?, id)?.client_address.clone();
+    let view = survey::ask(&[address], &connect.security().ok()?, COPY_TIMEOUT).await;
+    output::copy_progress(view.members.iter().find(|member| member.id == id)?.own.as_ref()?)
 }
 
 /// The progress of a server that was added.
