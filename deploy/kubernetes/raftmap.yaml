@@ -250,8 +250,8 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 2
-          # No CPU limit: a throttled leader looks like a failed one. Memory: for ten million small keys (docs/planning.md), and for
-          # what an attack can add (docs/security.md).
+          # No CPU limit: a throttled leader looks like a failed one. Memory: see docs/planning.md, and docs/security.md
+          # for what an attack can add.
           resources:
             requests: {cpu: "1", memory: 512Mi}
             limits: {memory: 1Gi}
