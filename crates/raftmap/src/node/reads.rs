@@ -192,7 +192,10 @@ impl Reads {
 mod tests {
     use std::thread;
 
+    use raftmap_raft::LogIndex;
+
     use super::*;
+    use crate::api::{Call, ReadAndWrite, ReadOptions};
     use crate::node::watches::tests::{LONG, start, until};
 
     #[tokio::test]
@@ -230,10 +233,13 @@ mod tests {
             assert_eq!(read.unwrap().unwrap().value, "1");
         }
         assert!(reads.are_disk_bound(), "the reads ran on other threads");
-        let early =
-            || client.get("key").min_revision(1 << 30).timeout(Duration::from_millis(200)).into_future();
-        let early = futures::future::join_all([early(), early(), early()]).await;
-        assert!(early.iter().all(Result::is_err), "gets that share a confirmation still wait for it");
+        let ahead = ReadOptions { min_revision: LogIndex(1 << 30), ..ReadOptions::default() };
+        let deadline = Instant::now() + Duration::from_millis(50);
+        let call = Call { request_id: String::new(), deadline, trace: None };
+        assert!(
+            node.confirm_gets(ahead, call).await.is_err(),
+            "gets without a view still wait for the state"
+        );
         until(|| reads.other_threads().readers == 0).await;
     }
 

@@ -165,6 +165,17 @@ async fn batched_writes_are_submitted_without_further_events() {
 async fn gets_of_one_message_wait_together() {
     let server = TestServer::open().await;
     server.node.has_views.store(true, Ordering::Relaxed);
+    assert_gets_wait_together(server).await;
+}
+
+#[tokio::test]
+async fn gets_that_need_the_disk_wait_together_too() {
+    let server = TestServer::open().await;
+    server.node.confirms_gets.store(true, Ordering::Relaxed);
+    assert_gets_wait_together(server).await;
+}
+
+async fn assert_gets_wait_together(server: TestServer) {
     let mut pipeline = Pipeline::open(&server, Protocol::Grpc).await;
     pipeline.send([(1, put_request("a", "1")), (2, put_request("b", "2"))]).await;
     pipeline.responses(2).await;

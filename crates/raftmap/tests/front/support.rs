@@ -76,6 +76,8 @@ pub(crate) struct Node {
     waiting: AtomicUsize,
     /// Whether gets can share a view.
     pub(crate) has_views: AtomicBool,
+    /// Whether gets without a view can share their confirmation.
+    pub(crate) confirms_gets: AtomicBool,
     pub(crate) members_index: AtomicU64,
     pub(crate) level: AtomicU8,
     /// Whether it reports that it accepts requests.
@@ -93,6 +95,7 @@ impl Node {
             held: watch::Sender::new(false),
             waiting: AtomicUsize::new(0),
             has_views: AtomicBool::new(false),
+            confirms_gets: AtomicBool::new(false),
             members_index: AtomicU64::new(0),
             level: AtomicU8::new(LEVEL),
             ready: watch::Sender::new(true),
@@ -201,6 +204,14 @@ impl ReadAndWrite for Node {
         let view = self.machine.lock().unwrap().reader().open_view().unwrap();
         let answer_bytes_max = self.limits.answer_bytes_max;
         Ok(Some(Box::new(move |map, get| Ok(view.get_in(map, get, answer_bytes_max).unwrap()))))
+    }
+
+    async fn confirm_gets(&self, options: ReadOptions, call: Call) -> Result<bool, Failure> {
+        if !self.confirms_gets.load(Ordering::Relaxed) {
+            return Ok(false);
+        }
+        self.wait_while_held(&call).await?;
+        self.check_min_revision(options.min_revision).map(|()| true)
     }
 
     async fn submit_scan(&self, scan: Checked<ScanInput>) -> Result<ScanPages, Failure> {
