@@ -384,7 +384,7 @@ struct Lines {
     marks: Marks,
 }
 
-/// Whether a table has [`marks`].
+/// Whether a table has marks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Marks {
     Never,
