@@ -69,7 +69,12 @@ impl Node {
                 Err(miss) => awaited = Some(miss),
             }
         }
-        let (timing, (reply, rows)) = (Arc::clone(&self.shared.reads), oneshot::channel());
+        let timing = Arc::clone(&self.shared.reads);
+        // Several keys are read one after the other, and the other gets of a batch would wait for that.
+        if keys > 1 {
+            return self.read_alone(deadline, move || timing.timed(read)).await;
+        }
+        let (reply, rows) = oneshot::channel();
         let (mut reply, mut misses) = (Some(reply), 0);
         let next_attempt = move || {
             let Some(caller) = reply.take().filter(|reply| !reply.is_closed()) else { return true };

@@ -192,6 +192,7 @@ impl Reads {
 mod tests {
     use std::thread;
 
+    use futures::poll;
     use raftmap_raft::LogIndex;
 
     use super::*;
@@ -266,6 +267,32 @@ mod tests {
         until(|| *made.lock().unwrap() == ['a', 'p', 'b', 'a', 'b']).await;
         end_long.send(()).unwrap();
         until(|| reads.other_threads().readers == 0).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_get_waits_neither_for_one_of_many_keys_nor_for_a_cancelled_one() {
+        let (_folder, node, _client) = start().await;
+        let (reads, deadline) = (&node.shared.reads, Instant::now() + LONG);
+        (0..AVERAGED_READS).for_each(|_| reads.record(DISK_WAIT_MAX));
+        reads.can_miss.store(true, Ordering::Relaxed);
+        let disk = Arc::new(tokio::sync::RwLock::new(()));
+        let hang = disk.write().await;
+        let slow = |keys| {
+            let disk = Arc::clone(&disk);
+            Box::pin(node.read_keys(keys, deadline, move || drop(disk.blocking_read())))
+        };
+        // No thread starts until all gets are queued.
+        reads.other_threads().is_starting = true;
+        let (mut many, mut cancelled, mut bystander) =
+            (slow(2), slow(1), Box::pin(node.read_keys(1, deadline, || ())));
+        assert!(poll!(&mut many).is_pending() && poll!(&mut cancelled).is_pending());
+        assert!(poll!(&mut bystander).is_pending());
+        drop(cancelled);
+        reads.other_threads().is_starting = false;
+        reads.start_reader(reads.other_threads());
+        bystander.await.unwrap();
+        drop(hang);
+        many.await.unwrap();
     }
 
     #[tokio::test(flavor = "multi_thread")]
