@@ -5,12 +5,14 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raftmap::backup::{BackupSummary, OutFile, RestoreError, RestorePlan, generation_of, restore_from};
+use raftmap::backup::{
+    BackupSummary, GenerationError, OutFile, RestoreError, RestorePlan, generation_of, restore_from,
+};
 use raftmap::startup::{parse_id, parse_member};
 use raftmap::stopped::Survivor;
 use raftmap::tls::identity::ClusterName;
 use raftmap_log::ServerAddresses;
-use raftmap_raft::NodeId;
+use raftmap_raft::{LogIndex, NodeId};
 use serde_json::json;
 
 use super::backup_file::{BackupFile, describe};
@@ -58,11 +60,15 @@ pub(crate) struct Restore {
     #[arg(long = "member", value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_member, required = true)]
     members: Vec<ServerAddresses>,
 
-    /// Generation of the new cluster's revisions; by default, one more than the backup's
+    /// A recent revision of the lost cluster, if that cluster was itself restored after this backup was taken
     ///
-    /// The generation is the revision divided by 2^40. If you restore a backup again, use a higher one each time, so that revisions never
-    /// repeat. It must be the same on all servers.
-    #[arg(long, value_name = "N")]
+    /// New revisions are then higher than all of that cluster, too. Pass the number that its restore printed, or the revision of any write
+    /// since then. Use the same number on all servers.
+    #[arg(long, value_name = "REVISION")]
+    after: Option<u64>,
+
+    /// Generation of the new cluster's revisions; --after works it out for you
+    #[arg(long, value_name = "N", conflicts_with = "after")]
     generation: Option<u64>,
 
     /// Create a member for `raftmap etcd`, with --data as its --data-dir
@@ -76,7 +82,7 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let Self { file, cluster, data, id, members, generation, as_etcd, json: as_json } = self;
+        let Self { file, cluster, data, id, members, after, generation, as_etcd, json: as_json } = self;
         let count = output::counted(members.len() as u64, "member");
         // The disk that has room for the data has room for a copy of the backup, too.
         let near = data.ancestors().find(|folder| folder.is_dir()).unwrap_or(Path::new("."));
@@ -93,7 +99,17 @@ impl Restore {
             created.map_err(|error| Failure::io("create", member, &error))?;
         }
         let bar = file.progress_bar(2);
-        let restored = restore_from(|| file.content(&bar), &directory, plan, generation, as_etcd, |_| {});
+        let restore = |generation| {
+            restore_from(|| file.content(&bar), &directory, plan.clone(), generation, as_etcd, |_| {})
+        };
+        let lost_generation = after.map(LogIndex).map(generation_of);
+        let restored = match restore(generation.or(lost_generation.map(|lost| lost + 1))) {
+            // The backup is newer than that revision. Only its header has been read.
+            Err(RestoreError::Generation(GenerationError::NotHigher { .. })) if after.is_some() => {
+                restore(None)
+            }
+            restored => restored,
+        };
         bar.finish_and_clear();
         let (identity, summary) = restored.map_err(|error| failure(&file, error))?;
         if let Some(member) = directory.parent().filter(|_| as_etcd) {
@@ -104,6 +120,12 @@ impl Restore {
         let revision = header.position.index;
         let start_revision = identity.restored_from().map_or(revision, |from| from.position.index);
         let generation = generation_of(start_revision);
+        if lost_generation.is_some_and(|lost| lost <= generation_of(revision)) {
+            note!(
+                "warning: --after changed nothing, since no restore lies between the backup and that revision. If the lost \
+                 cluster was restored after this backup, restore again with the revision of one of its last writes"
+            );
+        }
         if as_json {
             return output::json(&json!({
                 "data": data,
@@ -121,6 +143,9 @@ impl Restore {
         let keys = output::counted(keys, "key");
         output::line(&format!("restored revision {revision} with {keys}, {}", describe(&header)))?;
         output::line(&format!("new revisions are higher than {start_revision} (generation {generation})"))?;
+        output::line(&format!(
+            "if the new cluster is lost before its first backup, restore with --after {start_revision}"
+        ))?;
         output::line(&format!(
             "checksum of the initial members and the backup: {:032x} (must be the same on all servers)",
             identity.founding_hash()

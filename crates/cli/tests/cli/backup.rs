@@ -79,6 +79,22 @@ fn a_restored_cluster_continues_the_revisions() {
     // The certificates of one cluster are not valid for the other.
     let mut other_cluster = one.command(["get", "greeting", "--endpoints", &new.endpoints()[0]]);
     run(&mut other_cluster).failure(1);
+
+    // The restored cluster is lost, too.
+    let hint = printed.lines().find_map(|line| line.split_once("restore with --after ")).unwrap().1;
+    let again = |file: &Path, after: &str| {
+        let folder = tempfile::tempdir().unwrap();
+        restore(file, &new_cluster(folder.path()), "third", &["--json", "--after", after])
+    };
+    let newer_file = one.folder.path().join("newer.backup");
+    at(&new, &format!("backup --as operator --out {}", newer_file.display())).text();
+    for (file, after, is_needed) in
+        [(&file, hint, true), (&file, &after["revision"].to_string(), true), (&newer_file, "1", false)]
+    {
+        let restored = again(file, after);
+        assert_eq!(restored.err.contains("--after changed nothing"), !is_needed, "{}", restored.err);
+        assert_eq!(restored.json()["generation"], 2);
+    }
 }
 
 #[test]
