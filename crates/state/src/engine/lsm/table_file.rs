@@ -2,6 +2,9 @@
 //!
 //! lsm-tree's own get always waits for the disk, so each read in flight would take a thread. This one can
 //! [miss](crate::engine::misses) instead. It finds the same blocks, and lsm-tree verifies and parses them.
+//!
+//! Blocks are not aligned to pages, so a get reads two pages. With blocks of 1 KiB it would mostly read one, but the index
+//! would be almost four times as large, and would leave the page cache sooner.
 
 use std::fs::File;
 use std::os::unix::fs::FileExt;

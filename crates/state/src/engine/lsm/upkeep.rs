@@ -12,6 +12,8 @@
 //! ```
 //!
 //! Partial merges must be predicted and steered, because lsm-tree cannot compact a given range of keys.
+//!
+//! Scans that skip many removed rows trigger no merge, because a busy queue would rewrite all tables again and again.
 
 use std::ops::RangeInclusive;
 

@@ -3,6 +3,8 @@
 //! lsm-tree syncs a table when it is finished, which can be 64 MiB at once. The next sync of the log has to wait for
 //! all of it. This can take 0.2 s, and client writes wait with it. Written in pieces, a table takes the same time in
 //! total, but delays the log only briefly.
+//!
+//! There is no limit on the rate: the right one depends on the volume, whereas a sync takes as long as the volume needs.
 
 use std::collections::VecDeque;
 use std::fs::File;
