@@ -43,9 +43,13 @@
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 mod api;
+mod commands;
 mod examples;
 mod expect;
+mod generated;
+mod help;
 mod links;
+mod metrics;
 mod page;
 mod ports;
 mod run;

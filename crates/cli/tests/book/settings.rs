@@ -1,13 +1,7 @@
 //! Generates the table of a server's settings in `docs/configuration.md` from `raftmap serve --help`.
 
-use std::fs;
-use std::process::Command;
-
-use crate::docs;
-
-const PAGE: &str = "configuration.md";
-const BEGIN: &str = "<!-- begin: made of `raftmap serve --help` -->\n";
-const END: &str = "<!-- end -->\n";
+use crate::generated::check;
+use crate::help::{Help, Item};
 
 /// The help text of an option.
 #[derive(Default)]
@@ -24,74 +18,32 @@ struct Setting {
 
 #[test]
 fn the_page_of_settings_matches_the_program() {
-    let path = docs().join(PAGE);
-    let page = fs::read_to_string(&path).unwrap();
-    let (before, rest) = page.split_once(BEGIN).unwrap();
-    let (_, after) = rest.split_once(END).unwrap();
-    let updated = format!("{before}{BEGIN}{}{END}{after}", tables());
-    if std::env::var_os("BOOK_RENEW").is_some() {
-        fs::write(&path, updated).unwrap();
-        return;
-    }
-    assert!(
-        page == updated,
-        "docs/{PAGE} differs from `raftmap serve --help`. To update it:\n    \
-         BOOK_RENEW=1 cargo test -p raftmap-cli --test book settings"
-    );
-}
-
-fn tables() -> String {
-    let mut raftmap = Command::new(env!("CARGO_BIN_EXE_raftmap"));
-    let help = raftmap.env_clear().args(["serve", "--help"]).output().unwrap();
     let mut text = String::new();
-    for (heading, settings) in groups(&String::from_utf8(help.stdout).unwrap()) {
-        let heading = if heading == "Options" { "Data" } else { &heading };
+    for section in Help::of(&["serve"]).sections {
+        let heading = match &*section.heading {
+            "Exit codes" | "Examples" => continue,
+            "Options" => "Data",
+            heading => heading,
+        };
         text.push_str(&format!("\n## {heading}\n\n| setting | default | what it is |\n|---|---|---|\n"));
-        settings.iter().for_each(|setting| text.push_str(&setting.row()));
+        section.items().iter().for_each(|item| text.push_str(&Setting::of(item).row()));
     }
-    text + "\n"
-}
-
-/// The settings under each heading of the help text.
-fn groups(help: &str) -> Vec<(String, Vec<Setting>)> {
-    let mut groups: Vec<(String, Vec<Setting>)> = Vec::new();
-    let (_, options) = help.split_once("\nUsage: ").unwrap();
-    for line in options.lines().skip(1) {
-        let indent = line.len() - line.trim_start().len();
-        let content = line.trim();
-        if content.is_empty()
-            && let Some(setting) = groups.last_mut().and_then(|(_, settings)| settings.last_mut())
-        {
-            setting.is_paragraph_over = true;
-        }
-        if indent == 0 {
-            if let Some(heading) = content.strip_suffix(':').filter(|heading| *heading != "Exit codes") {
-                groups.push((heading.to_owned(), Vec::new()));
-            } else if content == "Exit codes:" {
-                break;
-            }
-            continue;
-        }
-        let Some((_, settings)) = groups.last_mut() else { continue };
-        if let Some(option) = content.strip_prefix("--").filter(|_| indent == 6) {
-            let (name, value) =
-                option.split_once(' ').map_or((option, None), |(name, value)| (name, Some(value)));
-            let value = value.map(|value| value.trim_matches(['<', '>']).to_owned());
-            settings.push(Setting { name: name.to_owned(), value, ..Setting::default() });
-        } else if content.starts_with("-h, ") {
-            settings.push(Setting::default());
-        } else if let Some(setting) = settings.last_mut() {
-            setting.add(content);
-        }
-    }
-    for (_, settings) in &mut groups {
-        settings.retain(|setting| !setting.name.is_empty());
-    }
-    groups.retain(|(_, settings)| !settings.is_empty());
-    groups
+    check("configuration.md", &text);
 }
 
 impl Setting {
+    fn of(item: &Item) -> Self {
+        let mut words = item.name.strip_prefix("--").unwrap().splitn(2, ' ');
+        let name = words.next().unwrap().to_owned();
+        let value = words.next().map(|value| value.trim_matches(['<', '>']).to_owned());
+        let mut setting = Self { name, value, ..Self::default() };
+        for line in &item.lines {
+            setting.is_paragraph_over |= line.is_empty();
+            setting.add(line);
+        }
+        setting
+    }
+
     /// Adds a line of the option's help text.
     fn add(&mut self, line: &str) {
         let bracketed = |name: &str| line.strip_prefix(&format!("[{name}: "))?.strip_suffix(']');

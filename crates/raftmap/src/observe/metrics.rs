@@ -1,6 +1,6 @@
 //! Metrics in the Prometheus format.
 //!
-//! [`METRICS`] and `MORE_METRICS` list them; docs/monitoring.md describes them and recommends alerts.
+//! [`METRICS`] and `MORE_METRICS` list them; docs/metrics.md is generated from them.
 
 use metrics::{SetRecorderError, Unit, describe_counter, describe_gauge, describe_histogram};
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle, PrometheusRecorder};

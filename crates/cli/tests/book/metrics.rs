@@ -1,0 +1,18 @@
+//! Generates `docs/metrics.md` from the descriptions that a server exports.
+
+use raftmap::observe::metrics::{METRICS, MORE_METRICS, Metric};
+
+use crate::generated::{check, escaped};
+
+#[test]
+fn the_page_of_metrics_matches_the_program() {
+    let mut metrics = [&METRICS, MORE_METRICS].concat();
+    metrics.sort_by_key(|metric| metric.name);
+    let mut text = "\n| Metric | Meaning |\n|---|---|\n".to_owned();
+    for Metric { name, kind, labels, help } in metrics {
+        let kind = format!("{kind:?}").to_lowercase();
+        let labels = if labels.is_empty() { String::new() } else { format!(" by `{}`", labels.join("`, `")) };
+        text.push_str(&format!("| `{name}`<br>{kind}{labels} | {} |\n", escaped(help)));
+    }
+    check("metrics.md", &text);
+}
