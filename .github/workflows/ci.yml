@@ -7,23 +7,47 @@ permissions:
   contents: read
 
 jobs:
-  check:
+  # What every commit must pass.
+  run:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - name: Make room for the builds
+        run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup /opt/hostedtoolcache/CodeQL
+      - uses: actions/checkout@v4
+        with:
+          # The upgrade tests build earlier releases.
+          fetch-depth: 0
+      - uses: mamba-org/setup-micromamba@v2
+      - uses: actions/setup-go@v5
+        with: {go-version: '1.26', cache: false}
+      - uses: actions/setup-node@v4
+        with: {node-version: '20'}
+      - uses: actions/setup-python@v5
+        with: {python-version: '3.11'}
+      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+      - name: Let root use the clone
+        run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
+      # Root installs packages, and injects all kinds of faults.
+      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run
+        env:
+          # With cgroup 2, the runner's own group cannot have children with a memory limit.
+          RAFTMAP_TEST_CGROUP: /sys/fs/cgroup
+
+  platforms:
     strategy:
       fail-fast: false
       matrix:
         include:
-          # Root installs packages, and injects all kinds of faults.
-          - {os: ubuntu-24.04, script: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/core}
           - {os: ubuntu-24.04-arm, script: .ci/core tests simulator torture}
           - {os: macos-15, script: tests/platforms/macos}
     runs-on: ${{ matrix.os }}
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v4
-        with:
-          # The upgrade tests build earlier releases.
-          fetch-depth: 0
-      - uses: mamba-org/setup-micromamba@v2
-        if: matrix.os == 'ubuntu-24.04'
+      # Fault injection builds one of its checkers with Go.
+      - uses: actions/setup-go@v5
+        if: runner.os == 'Linux'
+        with: {go-version: '1.26', cache: false}
       - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
       - run: ${{ matrix.script }}
