@@ -139,6 +139,7 @@ metadata:
   labels: {app.kubernetes.io/name: raftmap}
 spec:
   serviceName: raftmap
+  # Without this line, applying the file to an existing installation would reset the number to one.
   replicas: 3
   # Start all pods at once: a new cluster needs all of them, and later none is ready without a majority.
   podManagementPolicy: Parallel

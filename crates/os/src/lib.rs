@@ -4,6 +4,15 @@
 //! A portable form may be slower or know less, but never puts acknowledged data at risk. Syncs are not here: `sync_data`
 //! and `sync_all` of [`std::fs::File`] flush the drive on every system, with `F_FULLFSYNC` on macOS.
 //!
+//! | subject | portable form |
+//! |---|---|
+//! | checks for corruption | can read the system's cache instead of the disk |
+//! | large values, background work | a request can wait for the disk on its own thread; merges have the normal priority |
+//! | memory and disk space | the machine's memory is the limit; quotas are unknown |
+//! | receipts | silence from another machine does not prove that a reply has arrived, so a job runs again if its worker sends nothing on that connection for 10 s |
+//! | `raftmap lock` | finds orphans by their `RAFTMAP_LOCK_TOKEN`; in the foreground of a terminal, it takes each SIGINT, SIGQUIT or SIGHUP for the terminal's |
+//! | the demo | needs `lsof`, and cannot stall a disk |
+//!
 //! This crate is a part of raftmap. Its interface can change in any release.
 
 pub mod descriptors;

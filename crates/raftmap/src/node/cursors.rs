@@ -1,6 +1,7 @@
 //! Reads the pages of a range, or counts its keys, on one snapshot.
 //!
-//! Ordinary maps have no counter of their keys, because it would cost each put a read (`docs/decisions.md`).
+//! Ordinary maps have no counter of their keys, because it would cost each put a read. It would also be wrong between
+//! the expiry of many keys and their removal.
 
 use std::sync::{Arc, Weak};
 

@@ -3,6 +3,8 @@
 //! A frame can take longer than an election timeout, and heartbeats wait behind it. Only its bytes count as a sign of life,
 //! not pings: those come from a server whose replica hangs, too. So a peer whose frames stop, as behind a link that drops
 //! large packets, looks dead as soon as without this.
+//!
+//! Heartbeats have no connection of their own, which would keep a leader in office whose entries make no progress.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

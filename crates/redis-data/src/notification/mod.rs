@@ -9,6 +9,10 @@
 //! | `flags` | the value of `notify-keyspace-events` |
 //! | `channels` | the names of the channels, and the databases that a topic covers |
 //! | `events` | the message with the events of a transaction |
+//!
+//! Events are recorded because a changed row cannot tell which command has changed it. A read writes nothing, so the class
+//! `m` is refused. Unlike in Redis, there are events before any `CONFIG SET`, because subscribers of earlier releases rely
+//! on them.
 
 mod channels;
 mod events;

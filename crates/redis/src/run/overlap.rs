@@ -3,6 +3,10 @@
 //!
 //! A draft with predecessors may have read what never becomes true. It is therefore either committed, or run again
 //! after them; even its errors do not count.
+//!
+//! A batch waits for the earlier commits if it renames a large value or collection, needs a second transaction, or watches
+//! a key that an uncommitted batch has set. It also waits if it reads or rewrites a TTL that such a batch has set, because
+//! a TTL begins only when its entry is applied.
 
 use std::future::{pending, poll_fn};
 use std::panic::AssertUnwindSafe;

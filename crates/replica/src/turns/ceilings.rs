@@ -8,6 +8,12 @@
 //!
 //! For example, a turn begins at 10 s and reads a key that expires at 11 s. From then on, no key of its map expires. A
 //! second turn arrives at 12 s for a key that is overdue, too. It waits, because it would keep the map at 11 s.
+//!
+//! One ceiling for all maps would let a slow script of one user prolong the locks and leases of all others. One for each
+//! key would have to be known to each read, scan and watch.
+//!
+//! A new TTL in a listed range is not held, because the owner of a lock gives up if its renewal is late. The turn then
+//! gets a ceiling at that moment.
 
 use raftmap_raft::LogIndex;
 use raftmap_state::{Claim, MapName, TurnId};

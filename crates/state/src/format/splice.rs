@@ -1,4 +1,9 @@
 //! A put that takes most of its value from the key's previous value, so that a small change logs few bytes.
+//!
+//! A small Redis collection is one value, which keeps the order of its fields and takes little space. Logging all of it
+//! would make these collections the most expensive ones to change.
+//!
+//! Each server reads the previous value to apply a splice, so a server whose copy is corrupted needs a snapshot.
 
 use std::num::NonZeroU64;
 use std::ops::Range;

@@ -3,6 +3,9 @@
 //!
 //! A dead row stays dead. If its key is set again, that is a new row of the newest layer. So a stretch ends only where a
 //! row is added to its own source. Forgetting a stretch is always safe: the next scan walks it once more.
+//!
+//! Stretches are only in memory. Until the tables are merged, a scan seeks once for each live key between dead ones. Expired
+//! keys are not dead until later entries have removed them.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};

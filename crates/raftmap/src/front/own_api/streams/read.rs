@@ -2,6 +2,9 @@
 //!
 //! A reader may take any time for an entry, so silence alone ends its snapshot only after an hour. It gives way earlier
 //! if others need its place, its memory or its space on the disk.
+//!
+//! If only the server wrote, a slow reader would look like a dead one, and its buffered pages would block other calls on
+//! the connection. With a call for each page, a load balancer could send the next one to another server.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
