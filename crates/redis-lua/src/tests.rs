@@ -296,7 +296,7 @@ fn the_number_of_results_is_limited() {
     ]);
 }
 
-/// CVE-2025-49844.
+/// `load` reads all its input before it parses, so no script runs while the parser does.
 #[test]
 fn a_chunk_keeps_its_name_while_garbage_is_collected() {
     let code = "local parts = {'()', 'missing'}
