@@ -152,14 +152,10 @@ fn backup_failed(error: Error) -> Failure {
     let cause = error.cause();
     let message = format!("cannot back up: {cause}");
     match cause.code {
-        Some(Code::DENIED) if cause.reason.contains("does not request client certificates") => {
-            Failure::Failed(format!(
-                "{message}\nLet the servers write backups with --backup-dir. Servers with TLS also accept the token of an admin from --users."
-            ))
-        }
-        Some(Code::DENIED) => {
-            Failure::Failed(format!("{message}\nUse an operator certificate, with --as or RAFTMAP_AS."))
-        }
+        Some(Code::DENIED) => Failure::Failed(format!(
+            "{message}\nIf the servers request certificates, use an operator's, with --as or RAFTMAP_AS. Otherwise, let them \
+             write backups with --backup-dir. Servers with TLS also accept the token of an admin from --users."
+        )),
         _ if exit::is_unanswered(cause) => Failure::Unanswered { message, maybe_applied: false },
         _ => Failure::Failed(message),
     }

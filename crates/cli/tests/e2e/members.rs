@@ -82,6 +82,7 @@ async fn a_dead_server_is_replaced_and_does_not_come_back() {
     let load = Load::start(&world, 2).await;
     load.more(50).await;
     let dead = world.leader().await.unwrap();
+    let removed_addresses = world.addresses(dead).unwrap();
     world.kill(dead).unwrap();
     let id = add(&mut world, &operator, Some(dead)).await;
     until_voters(&operator, "the dead server to be gone", |voters| !voters.contains(&dead.0)).await;
@@ -92,6 +93,8 @@ async fn a_dead_server_is_replaced_and_does_not_come_back() {
     expect_removed(&mut world, dead).await;
     let again = operator.add_member(world.addresses(id).unwrap(), None).await;
     again.expect("adding an existing member only updates its addresses");
+    let error = operator.add_member(removed_addresses, None).await.unwrap_err();
+    assert_eq!((error.cause().code, &*error.cause().field), (Some(Code::INVALID), "member.id"), "{error}");
     let error = operator.remove_member(99).await.unwrap_err();
     assert_eq!(error.cause().code, Some(Code::INVALID), "{error}");
 

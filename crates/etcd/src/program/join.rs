@@ -17,11 +17,25 @@ use crate::shared::Shared;
 use crate::url::Url;
 
 /// How long the other members may take to respond, and to learn of this one.
-/// How the error begins if the cluster was asked, and has not taken this member.
-pub const CANNOT_JOIN: &str = "cannot join the cluster";
-
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
+
+/// Why a member cannot start. Each variant has a message for the operator.
+#[derive(Debug, thiserror::Error)]
+pub enum PrepareError {
+    /// The cluster was asked, and has not taken this member.
+    #[error("{0}")]
+    CannotJoin(String),
+    /// Any other reason.
+    #[error("{0}")]
+    Other(String),
+}
+
+impl From<String> for PrepareError {
+    fn from(message: String) -> Self {
+        Self::Other(message)
+    }
+}
 
 /// What a member says about its cluster, in JSON.
 #[derive(Debug, Deserialize, Serialize)]
@@ -71,15 +85,14 @@ pub(super) async fn existing_cluster(
     initial: &Initial,
     name: &str,
     security: &Security,
-) -> Result<Identity, String> {
+) -> Result<Identity, PrepareError> {
     let (own, deadline) = (&initial.members[name], Instant::now() + TIMEOUT);
     let others: Vec<_> =
         initial.members.iter().filter(|(other, _)| *other != name).flat_map(|(_, urls)| urls).collect();
     if others.is_empty() {
-        return Err(
-            "with --initial-cluster-state existing, --initial-cluster must name the other members, too"
-                .to_owned(),
-        );
+        let message =
+            "with --initial-cluster-state existing, --initial-cluster must name the other members, too";
+        return Err(PrepareError::Other(message.to_owned()));
     }
     loop {
         let mut reasons = String::new();
@@ -106,13 +119,15 @@ pub(super) async fn existing_cluster(
             match found {
                 Ok((place, description)) => {
                     let identity = identity(&description, &description.members[place]);
-                    return identity.map_err(|reason| format!("{CANNOT_JOIN}: {reason}"));
+                    return identity.map_err(|reason| {
+                        PrepareError::CannotJoin(format!("cannot join the cluster: {reason}"))
+                    });
                 }
                 Err(reason) => reasons += &format!("; {url}: {reason}"),
             }
         }
         if Instant::now() >= deadline {
-            return Err(format!("{CANNOT_JOIN}{reasons}"));
+            return Err(PrepareError::CannotJoin(format!("cannot join the cluster{reasons}")));
         }
         tokio::time::sleep(RETRY_AFTER).await;
     }

@@ -38,7 +38,7 @@ use std::io::Read;
 pub use self::directory::{DATA_DIRECTORY, mark_as_used};
 pub use self::flags::OtherFlag;
 use self::given::Given;
-pub use self::join::CANNOT_JOIN;
+pub use self::join::PrepareError;
 pub use self::rotation::Rotation;
 pub use self::server::{Ports, Prepared, Stopped};
 pub use self::settings::{LogOutput, Logs, Settings};

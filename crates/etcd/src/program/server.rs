@@ -11,6 +11,7 @@ use raftmap::node::{EtcdTrust, NodeError, StopCause};
 use raftmap::{Node, NodeConfig, NodeOptions, ReadAndWrite, peers};
 
 use super::directory::Directory;
+use super::join::PrepareError;
 use super::listen::{self, Bound};
 use super::settings::{Retention, Settings};
 use super::{found, join, starting, tasks};
@@ -79,7 +80,7 @@ impl Prepared {
         settings: &Settings,
         config: &mut NodeConfig,
         options: &mut NodeOptions,
-    ) -> Result<Self, String> {
+    ) -> Result<Self, PrepareError> {
         let Settings { data_dir, listen, tls, own, .. } = settings;
         tracing::info!(
             name = own.name,
@@ -205,7 +206,7 @@ impl Ports {
 }
 
 /// Returns the data directory, with data that a node can start on.
-async fn prepare(settings: &Settings, security: &peers::Security) -> Result<Arc<Directory>, String> {
+async fn prepare(settings: &Settings, security: &peers::Security) -> Result<Arc<Directory>, PrepareError> {
     let directory = Arc::new(Directory::lock(settings)?);
     let existing = Arc::clone(&directory);
     let forced_at = settings.forces_new_cluster.then(|| settings.own.peer_urls[0].address.clone());
@@ -219,7 +220,8 @@ async fn prepare(settings: &Settings, security: &peers::Security) -> Result<Arc<
     if !tokio::task::spawn_blocking(prepare_existing).await.map_err(|error| error.to_string())?? {
         let (initial, name) = (settings.initial.as_ref().map_err(String::clone)?, &settings.own.name);
         if let Some((file, remedy)) = directory.data_beside().filter(|_| !initial.exists) {
-            return Err(format!("{} is {remedy}, or move it away to start without data", file.display()));
+            let message = format!("{} is {remedy}, or move it away to start without data", file.display());
+            return Err(PrepareError::Other(message));
         }
         if settings.forces_new_cluster {
             tracing::warn!("--force-new-cluster has found no data in {}", settings.data_dir.display());

@@ -146,7 +146,10 @@ impl From<raftmap_replica::Failure> for Failure {
         // A delay is set because each attempt adds an entry to the log.
         let is_full = matches!(failure.reason, Reason::Refused(Refusal::TooManySessions { .. }));
         let retry_after = is_full.then_some(SESSIONS_RETRY_AFTER);
-        Self { outcome: failure.outcome, limit, retry_after, ..Self::not_applied(code, failure.to_string()) }
+        // By this field, `raftmap member replace` knows that it must try the next ID.
+        let field = matches!(failure.reason, Reason::MemberRemoved { .. }).then_some("member.id");
+        let described = Self::not_applied(code, failure.to_string());
+        Self { outcome: failure.outcome, field, limit, retry_after, ..described }
     }
 }
 

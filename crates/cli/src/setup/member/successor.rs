@@ -4,7 +4,7 @@ use raftmap::startup::{ask_unless_stopped, parse_addresses, parse_member};
 use raftmap::tls::certs::{Authority, LIFETIME};
 use raftmap::tls::identity::Role as Holder;
 use raftmap_client::cluster::{Member, Members, Role};
-use raftmap_client::{Client, Code};
+use raftmap_client::{Cause, Client, Code};
 use raftmap_log::ServerAddresses;
 use raftmap_raft::NodeId;
 
@@ -70,12 +70,20 @@ pub(super) async fn add(
     let mut successor = ServerAddresses { node, peer_address, client_address };
     // The cluster lists no removed members, but it refuses their IDs.
     while let Err(error) = client.add_member(list::addresses(successor.clone()), Some(lost.0)).await {
-        let was_removed =
-            error.cause().code == Some(Code::INVALID) && error.cause().reason.contains("was removed");
-        successor.node.0 = successor.node.0.checked_add(1).filter(|_| was_removed).ok_or(error)?;
+        if !is_removed_id(error.cause()) {
+            return Err(error.into());
+        }
+        successor.node.0 = successor.node.0.checked_add(1).ok_or(error)?;
     }
     certify(connect, &client, &successor).await.map_err(Failure::after_a_write)?;
     Ok(Some(successor))
+}
+
+/// Whether a new member was refused because its ID is that of a removed one. Servers up to version 0.4.0 name no field,
+/// and their text cannot change any more.
+fn is_removed_id(cause: &Cause) -> bool {
+    let is_of_release = cause.field.is_empty() && cause.reason.contains("was removed");
+    cause.code == Some(Code::INVALID) && (cause.field == "member.id" || is_of_release)
 }
 
 /// Whether the leader confirms that a server is no member. Another server's list may be outdated.

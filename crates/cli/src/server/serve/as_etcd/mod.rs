@@ -16,7 +16,9 @@ use raftmap::front::ClientPortConfig;
 use raftmap::node::{Node, NodeConfig, NodeOptions, StartFailure};
 use raftmap::observe::http::upkeep;
 use raftmap::observe::{copy_lines_to, write_last_line};
-use raftmap_etcd::program::{Invocation, LogOutput, Logs, Ports, Prepared, Rotation, Settings, Stopped};
+use raftmap_etcd::program::{
+    Invocation, LogOutput, Logs, Ports, PrepareError, Prepared, Rotation, Settings, Stopped,
+};
 use rustix::stdio::{dup2_stderr, stderr, stdout};
 use serde_json::json;
 
@@ -155,8 +157,8 @@ impl Kind for Member<'_> {
         tokio::spawn(upkeep(raftmap_etcd::init_metrics().map_err(Failure::Failed)?));
         let prepared = Prepared::new(self.etcd, config, options).await;
         let prepared = prepared
-            .inspect_err(|error| self.is_rejected.set(error.starts_with(raftmap_etcd::program::CANNOT_JOIN)))
-            .map_err(Failure::Failed)?;
+            .inspect_err(|error| self.is_rejected.set(matches!(error, PrepareError::CannotJoin(_))))
+            .map_err(|error| Failure::Failed(error.to_string()))?;
         let (client, metrics) = (prepared.client_address(), prepared.metrics_address());
         let peer = Some(config.peer_listen);
         Ok((prepared, Addresses { client, peer, metrics, etcd: client, ..Addresses::default() }))
