@@ -166,7 +166,7 @@ async fn at_the_limit_of_watches_clients_are_told_to_try_elsewhere() {
     }
 }
 
-/// With `--nocapture`, this prints the figures of docs/planning.md.
+/// With `--nocapture`, this prints the figures of docs/limits.md.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs idle cores: a flood"]
 async fn thousands_of_connections_and_watches_need_no_setting() {

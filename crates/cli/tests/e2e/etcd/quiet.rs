@@ -64,7 +64,7 @@ async fn stay_quiet(world: &mut World, writes: u32, disk_mib: u64) -> Duration {
     longest
 }
 
-/// With the figures of docs/planning.md.
+/// With the figures of docs/limits.md.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "a long run"]
 async fn a_quiet_week_needs_the_planned_space_and_time_to_start() {
