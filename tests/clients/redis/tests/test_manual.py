@@ -1,4 +1,4 @@
-"""The producer and the worker of docs/jobs.md run as printed, except for the ports."""
+"""The programs of docs/jobs.md and docs/replace-redis.md run as printed, except for the ports."""
 
 from __future__ import annotations
 
@@ -6,8 +6,10 @@ import os
 import re
 import signal
 import subprocess
+import sys
 from pathlib import Path
 
+import pytest
 from bad_day.stores import wait_for_primary
 from servers import BINARY, free_ports, until
 
@@ -48,3 +50,42 @@ def test_the_worker_runs_a_job_before_and_after_a_failover(tmp_path: Path) -> No
     finally:
         os.killpg(shell.pid, signal.SIGKILL)
         shell.communicate()
+
+
+def commands_of(block: str) -> str:
+    """The commands of a `console` block, without those of redis-cli, which the test of the book runs."""
+    return "".join(re.findall(r"^[$>] (?!redis-cli)(.*\n)", block, re.MULTILINE))
+
+
+@pytest.mark.parametrize("password", [None, "a long password"])
+def test_the_client_stores_orders_before_and_after_a_failover(tmp_path: Path, password: str | None) -> None:
+    page = (HERE.parents[3] / "docs/replace-redis.md").read_text()
+    for port in set(re.findall(r"\b7[1-3]\d\d\b", page)):
+        page = re.sub(rf"\b{port}\b", str(free_ports(1)[0]), page)
+    sections = dict(re.findall(r"^## (.*?)\n(.*?)(?=^## )", page, re.DOTALL | re.MULTILINE))
+    (program,) = re.findall(r"```python\n(.*?)```", page, re.DOTALL)
+    (tmp_path / "orders.py").write_text(program)
+    (tmp_path / "raftmap").symlink_to(BINARY)
+    kill_the_leader = sections["Kill a server"].split("```")[1]
+
+    variables = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+    if password:
+        variables |= {"RAFTMAP_REDIS_PASSWORD": password, "REDIS_PASSWORD": password}
+    script = f"""
+        {commands_of(sections["Start three servers"])}
+        {sys.executable} orders.py &
+        until grep -q 'stored order 2' output; do sleep 0.1; done
+        {commands_of(kill_the_leader)}
+        echo killed
+        wait
+    """
+    output = tmp_path / "output"
+    with output.open("w") as file:
+        shell = subprocess.Popen(
+            ["bash", "-c", script], cwd=tmp_path, env=variables, stdout=file, start_new_session=True
+        )
+    try:
+        until("orders after the kill", lambda: output.read_text().partition("killed")[2].count("stored order") >= 3)
+    finally:
+        os.killpg(shell.pid, signal.SIGKILL)
+        shell.wait()
