@@ -1,6 +1,21 @@
 //! All changes to Lua 5.1, each with its reason. `build.rs` applies them. They call the functions in `additions.h` and
 //! `runs.h`. The *hook* is the callback in which `src/budget.rs` stops a script that takes too much time or
 //! memory.
+//!
+//! | Advisory for Redis or Lua | Subject | Why it is closed here |
+//! |---|---|---|
+//! | CVE-2026-23631 | replication frees a running engine | only the thread that runs an engine can free it |
+//! | CVE-2025-49844 | the parser uses a freed name | an edit keeps the name alive, and `load` reads all input before parsing |
+//! | CVE-2025-46819 | overflow in the delimiter of a long string | an edit limits the delimiter to 1 MiB |
+//! | CVE-2025-46817 | overflow in `unpack` | Lua is compiled with `-fwrapv`, so its range check holds |
+//! | CVE-2025-46818, CVE-2022-24735, CVE-2022-24736 | a script changes the environment of others | an engine runs only one script, with one set of permissions |
+//! | CVE-2024-46981 | misuse of the garbage collector | scripts cannot create finalizers, and share no collector with other scripts |
+//! | CVE-2024-31449, CVE-2022-24834, CVE-2020-14147, CVE-2018-11218, CVE-2018-11219, CVE-2015-8080 | overflows in `bit`, `cjson`, `cmsgpack` and `struct` | these libraries are written in safe Rust |
+//! | CVE-2022-0543 | `package` loads native code | scripts have no `package` or `require` |
+//! | CVE-2021-32626 | nested replies overflow Lua's stack | safe Rust converts replies, to a limited depth |
+//! | CVE-2021-32672 | the debugger reads beyond a buffer | there is no debugger |
+//! | CVE-2015-4335 | crafted bytecode | scripts can load only source code |
+//! | CVE-2014-5461 | variadic functions overflow Lua's stack | the crate `lua-src` contains the fix |
 
 /// The range checks of `unpack` and of tables rely on signed overflow, so it must wrap (CVE-2025-46817).
 pub(crate) const COMPILER_FLAG: &str = "-fwrapv";

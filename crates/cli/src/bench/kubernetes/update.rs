@@ -1,4 +1,7 @@
 //! Renews node leases and updates pods while watches follow them, and compacts the history.
+//!
+//! The latency of a write counts from its scheduled time, and that of an event from when its write was sent. A rate counts
+//! as reached if the run averaged 99 % of it, and no write failed or was skipped for being 10 s late.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;

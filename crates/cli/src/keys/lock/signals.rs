@@ -1,4 +1,7 @@
 //! The signals that `raftmap lock` receives. Those from a terminal have already reached the command, too.
+//!
+//! The command inherits blocked and ignored signals, but SIGPIPE and SIGCHLD never as ignored. Real-time signals are not
+//! passed on. At a terminal, `raftmap lock` ends by SIGINT if the command does, so that Ctrl-C also stops a calling script.
 
 use std::io;
 use std::thread;

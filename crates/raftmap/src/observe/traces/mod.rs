@@ -18,6 +18,10 @@
 //!
 //! Digests and retries ignore the trace context. Snapshots produce no spans, nor do entries that are applied again
 //! after a restart. The OpenTelemetry libraries are not used, because they add a second gRPC implementation.
+//!
+//! The root span has the attribute `raftmap.request_id`, and the error if the request has failed. The spans of a log entry
+//! have `raftmap.index` and `raftmap.term`. `service.instance.id` contains the IDs of the cluster and the server. A traced
+//! write takes 24 more bytes in the log.
 
 mod exporter;
 mod otlp;
