@@ -1,4 +1,4 @@
-"""The rules of "What is stored" in docs/clients.md, as a typed map in memory.
+"""The rules of "What is stored" in docs/client-reference.md, as a typed map in memory.
 
 A step of a program is a call of the method that its `op` names. For a new kind of step, add a method here, a line to
 `programs.py`, and a case to each interpreter.

@@ -73,7 +73,7 @@ const SKIPPED_PAGES: [&str; 10] = [
 ];
 
 /// The number of `norun` blocks: their commands need other machines or the network, or change the reader's shell.
-const NORUN_BLOCKS: usize = 11;
+const NORUN_BLOCKS: usize = 12;
 
 /// The repository.
 fn root() -> PathBuf {
