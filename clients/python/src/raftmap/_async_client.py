@@ -41,9 +41,13 @@ C = TypeVar("C", bound="AsyncClient")
 
 
 class AsyncClient(Configured):
-    """The same client for `asyncio`: its methods are those of `Client`, which describes them.
+    """The client for `asyncio`. It has the arguments and methods of `Client`, and returns the `Async` classes.
 
+    Await every method except `map`, `typed`, `scan`, `watch`, `lock` and `lead`. The function of `transact` is `async`.
     If a call is cancelled, its write may have been applied, or may still be.
+
+    Calls that start in one iteration of the event loop share a message, but each keeps its own timeout, retries and
+    outcome. The client works in several event loops and threads; each loop gets its own connections and session.
     """
 
     def _start(self) -> None:
@@ -58,6 +62,10 @@ class AsyncClient(Configured):
         renew_in_children(self)
 
     def map(self: C, name: str) -> C:
+        """Returns a client for another map of the same cluster. The default map has the name `""`.
+
+        It has the settings of this client and shares its connections. Closing it ends only its own watches.
+        """
         self._check_open()
         check_map_name(name)
         other = copy(self)
@@ -72,25 +80,48 @@ class AsyncClient(Configured):
         def typed(self, name: str, keys: type[K], values: TypeForm[V]) -> AsyncTypedMap[K, V]: ...
 
     def typed(self, name: str, keys: type[K], values: object) -> AsyncTypedMap[K, Any]:
+        """Returns the map `name` with typed keys and values. The default map has the name `""`.
+
+        ```python
+        stock = client.typed("stock", str, int)
+        ```
+
+        `keys` is `str`, `bytes`, `int`, `UUID`, `date`, or a tuple of these, such as `tuple[str, int]`. `values` is a
+        `Codec`, or a type that is stored as JSON. `Client.typed` lists these types.
+        """
         coding: Coding[K, Any] = Coding(name, keys, values)
         return AsyncTypedMap(self.map(name), coding)
 
     async def maps(self, *, timeout: float | None = None) -> list[str]:
+        """Returns the names of the maps that have keys, as far as this client may read any of them.
+
+        The default map has the name `""`.
+        """
         return await self._call("before", calls.MAPS, timeout)
 
     async def get(
         self, key: Text, *, stale: bool = False, min_revision: int = 0, timeout: float | None = None
     ) -> Entry | None:
+        """Returns the entry of `key`; `None` if the key does not exist.
+
+        A read sees all writes that succeeded before it. With `stale`, any server responds with what it has, which can
+        be old. `min_revision` waits until the server has that revision.
+        """
         return await self._call("get", calls.get(key, stale, min_revision), timeout)
 
     async def get_many(
         self, keys: Iterable[Text], *, stale: bool = False, min_revision: int = 0, timeout: float | None = None
     ) -> list[Entry | None]:
+        """Returns the entries of several keys, in their order, all read at one revision."""
         return await self._call("get_many", calls.get_many(keys, stale, min_revision), timeout)
 
     async def put(
         self, key: Text, value: Text, *, ttl: float | timedelta | None = None, timeout: float | None = None
     ) -> int:
+        """Sets a key, and returns the revision.
+
+        The key expires after `ttl` (seconds). Without it, the key does not expire, even if it had a `ttl` before.
+        """
         return await self._call("put", calls.put_many([(key, value)], ttl), timeout)
 
     async def put_many(
@@ -100,23 +131,29 @@ class AsyncClient(Configured):
         ttl: float | timedelta | None = None,
         timeout: float | None = None,
     ) -> int:
+        """Sets several keys in one atomic step, and returns the revision."""
         return await self._call("put", calls.put_many(entries, ttl), timeout)
 
     async def exchange(
         self, key: Text, value: Text, *, ttl: float | timedelta | None = None, timeout: float | None = None
     ) -> Written:
+        """Sets a key, and returns the revision and the entry that it replaced."""
         return await self._call("put", calls.exchange(key, value, ttl), timeout)
 
     async def delete(self, key: Text, *, timeout: float | None = None) -> bool:
+        """Deletes a key, and returns whether it existed."""
         return await self._call("pop", calls.delete(key), timeout)
 
     async def delete_many(self, keys: Iterable[Text], *, timeout: float | None = None) -> int:
+        """Deletes several keys in one atomic step, and returns how many existed."""
         return await self._call("pop", calls.delete_many(keys), timeout)
 
     async def pop(self, key: Text, *, timeout: float | None = None) -> Entry | None:
+        """Deletes a key, and returns its last entry; `None` if the key did not exist."""
         return await self._call("pop", calls.pop(key), timeout)
 
     async def clear(self, *, timeout: float | None = None) -> Cleared:
+        """Removes all keys of this client's map at once, however many there are."""
         return await self._call("delete_range", calls.CLEAR, timeout)
 
     async def compare_and_swap(
@@ -128,6 +165,10 @@ class AsyncClient(Configured):
         ttl: float | timedelta | None = None,
         timeout: float | None = None,
     ) -> int | None:
+        """Sets a key if its last write has this revision (0: if the key does not exist).
+
+        Returns the new revision; `None` if the key was not as expected.
+        """
         return await self._call("update", calls.compare_and_swap(key, revision, value, ttl), timeout)
 
     @overload
@@ -153,6 +194,15 @@ class AsyncClient(Configured):
         wait: float = 0.0,
         timeout: float | None = None,
     ) -> Any:
+        """Runs an `async` function as one transaction, or runs operations if conditions hold.
+
+        The function reads and writes any typed maps of this client through its argument, an `AsyncTransaction`. The
+        call returns its result. The writes are atomic and applied once. After a conflict, the function runs again. If
+        it raises, nothing is written. Once `timeout` is over, it is cancelled.
+
+        With conditions, the call runs `then` if all of them hold, and else `otherwise`, in one atomic step. Without
+        `otherwise`, it can wait until they hold, for up to `wait` seconds beyond the timeout.
+        """
         if calls.is_function_form(conditions, then, otherwise, wait):
             running = Transact(self._core, timeout).run(
                 lambda attempt: AsyncTransaction(self, attempt)._run(conditions)
@@ -176,6 +226,12 @@ class AsyncClient(Configured):
         resume: bool = False,
         timeout: float | None = None,
     ) -> AsyncScan:
+        """Returns the entries whose keys begin with `prefix`, in key order, all at one revision.
+
+        `start` (inclusive) and `end` (exclusive) narrow the range. With `keys_only`, the values are empty. The entries
+        are loaded while you iterate over them. With `resume`, the iteration continues at a later revision if its
+        server fails.
+        """
         check_flag("resume", resume)
         request = calls.scan(prefix, start, end, limit, reverse, keys_only, stale, min_revision)
         return AsyncScan(lambda: Loop(self._core, request, timeout, resume=resume))
@@ -191,12 +247,22 @@ class AsyncClient(Configured):
         keys_only: bool = False,
         timeout: float | None = None,
     ) -> AsyncWatch:
+        """Returns the entries whose keys begin with `prefix`, and then every change to them, as it happens.
+
+        `start` (inclusive) and `end` (exclusive) narrow the range. `keys` are watched beside it, or alone. With
+        `after`, the revision of earlier changes or of a read, only later changes follow. If the servers do not remember
+        all of them, the entries come again, with `reset`.
+
+        If a server fails, the watch continues at another one. It raises `NotApplied` if no server allows it, or if none
+        has responded for `timeout` seconds, also later on. To continue, iterate again.
+        """
         self._check_open()
         watch = AsyncWatch(self._core, calls.watch(prefix, keys, start, end, keys_only), after, timeout)
         self._watches.add(watch)
         return watch
 
     async def mirror(self, prefix: Text = b"", *, timeout: float | None = None) -> AsyncMirror:
+        """Keeps a copy of the entries whose keys begin with `prefix` in memory. Returns once it is complete."""
         watch = self.watch(prefix, timeout=timeout)
         return AsyncMirror(watch, await anext(watch))
 
@@ -208,16 +274,28 @@ class AsyncClient(Configured):
         value: Text | None = None,
         wait: float | None = None,
     ) -> AsyncLock:
+        """Returns a lock, which an `async with` block acquires and releases.
+
+        The client renews the lock while it is held. If this program fails, others can take the lock after `ttl`
+        seconds. The key holds `value` for others to read, by default a random one. If the lock is not free within
+        `wait` seconds, acquiring it raises `NotFree`. Without `wait`, there is no limit.
+        """
         return AsyncLock(self, key, value, ttl, wait)
 
     def lead(self, key: Text, value: Text, *, ttl: float | timedelta = 15, wait: float | None = None) -> AsyncLock:
+        """Returns a lock that elects a leader: the program that acquires it leads until it releases or loses it.
+
+        The key holds the leader's `value`. Others `get` the key to find the leader, or `watch` it.
+        """
         check_leader_value(value)
         return self.lock(key, ttl=ttl, value=value, wait=wait)
 
     async def members(self, *, timeout: float | None = None) -> Members:
+        """Returns the servers of the cluster, as one of them knows them."""
         return await self._core().call(calls.MEMBERS, timeout)
 
     async def close(self) -> None:
+        """Closes the connections. The client cannot be used after that."""
         self._is_closed = True
         for watch in list(self._watches):
             await watch.close()
@@ -276,7 +354,7 @@ class AsyncClient(Configured):
 
 
 class AsyncScan:
-    """The entries of a scan, for `async for`. Each iteration loads them anew, page by page."""
+    """Like `Scan`, but only for `async for`. Each iteration loads the entries anew, page by page."""
 
     def __init__(self, open: Callable[[], Loop]) -> None:
         self._open = open

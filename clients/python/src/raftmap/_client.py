@@ -42,8 +42,15 @@ C = TypeVar("C", bound="Client")
 class Client(Configured):
     """A client of one cluster, for all threads of a program.
 
-    Keys and values are `str`, which is stored as UTF-8, or `bytes`. Each call takes a `timeout` in seconds, which
-    includes its retries; the default is the client's. A failed call raises `NotApplied` or `OutcomeUnknown`.
+    `typed` returns a map that converts keys and values. The client's own calls work with bytes and revisions: their
+    keys and values are `str`, which is stored as UTF-8, or `bytes`. Each takes a `timeout` in seconds, which includes
+    its retries; the default is the client's. A failed call raises `NotApplied` or `OutcomeUnknown`.
+
+    An argument of the wrong type raises `TypeError`. The calls on bytes convert some such arguments instead, and issue
+    a `UserWarning`. Examples are a revision that is given as text, `ttl=True` and `map(None)`.
+
+    At most 64 calls run at once, and at most 64 transactions wait at the servers for their conditions. Further calls
+    wait in a queue. Up to 256 calls and watches share a connection; beyond that, the client opens another one.
 
     A forked process can use the client of its parent: it gets its own connections and its own session.
     """
@@ -60,7 +67,7 @@ class Client(Configured):
     def map(self: C, name: str) -> C:
         """Returns a client for another map of the same cluster. The default map has the name `""`.
 
-        It has the settings of this client and shares its connections. To close it ends its watches alone.
+        It has the settings of this client and shares its connections. Closing it ends only its own watches.
         """
         self._open_core()
         check_map_name(name)
@@ -78,10 +85,36 @@ class Client(Configured):
     def typed(self, name: str, keys: type[K], values: object) -> TypedMap[K, Any]:
         """Returns the map `name` with typed keys and values. The default map has the name `""`.
 
+        ```python
         stock = client.typed("stock", str, int)
+        ```
 
-        `keys` is `str`, `bytes`, `int`, `UUID`, `date`, or a tuple of these such as `tuple[str, int]`. `values` is a
-        type, a `TypeAdapter` of pydantic, or a `Codec`.
+        `keys` is `str`, `bytes`, `int` (from -2⁶³ to 2⁶⁴ - 1), `UUID`, `date`, or a tuple of these, such as
+        `tuple[str, int]`. `values` is a `Codec`, or one of these types, which are stored as JSON:
+
+        - `None`, `bool`, `int`, `str` and `Literal`. A `bool` is not an `int`.
+        - `float`, which must be finite. An `int` is accepted if it converts exactly.
+        - `datetime`, `date`, `time` and `timedelta`, as ISO 8601 text. A time keeps its offset, but not the name of its
+          zone.
+        - `UUID` and `Decimal`, as text. A `Decimal` must be finite, and is also read from a number, exactly.
+        - Enums, by value.
+        - `bytes`, as base64 text. They are also read from an array of numbers.
+        - `list[T]`, `tuple`, `NamedTuple`, `set[T]` and `frozenset[T]`, as arrays. Sets are sorted. A tuple is not a
+          list.
+        - `dict[K, T]`, where `K` is `str`, `int`, or a type that is stored as one of these.
+        - Dataclasses and `TypedDict`. A missing field of a dataclass gets its default.
+        - Models of pydantic 2, or a `TypeAdapter`. pydantic converts and checks them, also at each write. A value that
+          it would not read back, such as a `SecretStr`, is refused.
+        - Unions whose members differ in JSON: `int | None`, but not `datetime | str`. At most one member can be an
+          array, and at most one an object, so pass a `TypeAdapter` for a union of models. A stored `None` differs from
+          a missing key.
+        - `Any`, for any JSON.
+
+        A read skips the fields that its type does not know, unless a model forbids them. Updates and transactions keep
+        these fields, or raise `ValueError` if they cannot.
+
+        If your type checker does not support `TypeForm` (PEP 747), annotate a map of a union yourself:
+        `TypedMap[str, int | None]`.
         """
         coding: Coding[K, Any] = Coding(name, keys, values)
         return TypedMap(self.map(name), coding)
@@ -145,10 +178,7 @@ class Client(Configured):
         return self._call("pop", calls.pop(key), timeout)
 
     def clear(self, *, timeout: float | None = None) -> Cleared:
-        """Removes all keys of this client's map at once, however many there are.
-
-        `client.map("carts").clear()` drops a map with a name.
-        """
+        """Removes all keys of this client's map at once, however many there are."""
         return self._call("delete_range", calls.CLEAR, timeout)
 
     def compare_and_swap(
@@ -187,21 +217,22 @@ class Client(Configured):
         wait: float = 0.0,
         timeout: float | None = None,
     ) -> Any:
-        """With a function: runs it as one transaction over any typed maps of this client, and returns its result.
+        """Runs a function as one transaction, or runs operations if conditions hold.
 
-        def place(tx):
-            tx[stock]["tea"] -= 1
-            tx[orders][number] = "tea"
+        The function reads and writes any typed maps of this client through its argument, a `Transaction`. The call
+        returns its result. The writes are atomic and applied once. If another writer changes a key or a range that the
+        function has read, it runs again, even if it catches the exception that interrupts it. If it raises, nothing is
+        written. `timeout` includes all runs and waits: once it is over, reads raise `NotApplied`, and nothing is
+        written.
 
-        The writes are atomic and applied once. If another writer changes a key or a range that the function has read,
-        it runs again. If it raises, nothing is written.
+        With conditions, the call runs `then` if all of them hold, and else `otherwise`, in one atomic step:
 
-        With conditions: runs `then` if all conditions hold, else `otherwise`, in one atomic step.
-
+        ```python
         client.transact([absent("seat/1")], [put("seat/1", "ann")], [get("seat/1")])
+        ```
 
         Without `otherwise`, the transaction can wait until the conditions hold, for up to `wait` seconds beyond the
-        timeout. If they never did, `succeeded` is false.
+        timeout. If they never do, `succeeded` is false.
         """
         if calls.is_function_form(conditions, then, otherwise, wait):
             running = Transact(self._open_core, timeout).run(
@@ -267,11 +298,7 @@ class Client(Configured):
         return watch
 
     def mirror(self, prefix: Text = b"", *, timeout: float | None = None) -> Mirror:
-        """Keeps a copy of the entries whose keys begin with `prefix` in memory. Returns once it is complete.
-
-        with client.mirror("config/") as config:
-            print(config.get("config/color"))
-        """
+        """Keeps a copy of the entries whose keys begin with `prefix` in memory. Returns once it is complete."""
         return Mirror(self.watch(prefix, timeout=timeout))
 
     def lock(
@@ -282,18 +309,18 @@ class Client(Configured):
         value: Text | None = None,
         wait: float | None = None,
     ) -> Lock:
-        """Returns a lock, which `with` acquires and releases.
+        """Returns a lock, which a `with` block acquires and releases.
 
-        It is renewed while it is held. If this program is gone, others can have the lock after `ttl` seconds. Meanwhile
-        the key has the `value`, for others to read; without it, a random one. If the lock is not free within `wait`
-        seconds, `NotFree` is raised; without it, the lock is waited for as long as it takes.
+        The client renews the lock while it is held. If this program fails, others can take the lock after `ttl`
+        seconds. The key holds `value` for others to read, by default a random one. If the lock is not free within
+        `wait` seconds, acquiring it raises `NotFree`. Without `wait`, there is no limit.
         """
         return Lock(self, key, value, ttl, wait)
 
     def lead(self, key: Text, value: Text, *, ttl: float | timedelta = 15, wait: float | None = None) -> Lock:
-        """Stands for election: the lock is acquired once nobody else leads under this key.
+        """Returns a lock that elects a leader: the program that acquires it leads until it releases or loses it.
 
-        Others `get` the key to learn who leads, here by `value`, and `watch` it to learn when that changes.
+        The key holds the leader's `value`. Others `get` the key to find the leader, or `watch` it.
         """
         check_leader_value(value)
         return self.lock(key, ttl=ttl, value=value, wait=wait)
@@ -340,10 +367,10 @@ class Client(Configured):
 
 
 class Scan(Sequence[Entry]):
-    """The entries of a scan.
+    """The entries of `Client.scan`, as a sequence.
 
-    To iterate over them loads them page by page, each time anew. What a list can do beyond that, such as `len()`,
-    loads and keeps all of them.
+    Each iteration loads them anew, page by page. `list()`, `len()` and indexing load and keep all of them, and start
+    again by themselves if the server fails.
     """
 
     def __init__(self, open: Callable[[], Loop], load: Callable[[], Pages]) -> None:

@@ -21,9 +21,13 @@ IMMUTABLE = frozenset({type(None), bool, int, float, str, bytes})
 class Codec(Protocol[V]):
     """Converts the values of a typed map to bytes and back. Both methods raise if they cannot."""
 
-    def encode(self, value: V, /) -> bytes: ...
+    def encode(self, value: V, /) -> bytes:
+        """Returns the bytes to store for a value."""
+        ...
 
-    def decode(self, data: bytes, /) -> V: ...
+    def decode(self, data: bytes, /) -> V:
+        """Returns the value of stored bytes."""
+        ...
 
 
 class Original(NamedTuple):

@@ -6,7 +6,7 @@ class ConfigurationError(ValueError):
 
 
 class DecodeError(ValueError):
-    """A stored key or value does not have the type of its typed map."""
+    """A stored key or value does not have the type of its typed map. You can still overwrite or delete the key."""
 
     def __init__(
         self,
@@ -18,14 +18,14 @@ class DecodeError(ValueError):
         is_removed: bool = False,
     ) -> None:
         super().__init__(message)
-        #: The name of the map.
         self.map = map
-        #: The key, as it is stored.
+        """The name of the map."""
         self.key = key
-        #: The value, as it is stored; `None` if the key is what cannot be read.
+        """The key, as it is stored."""
         self.value = value
-        #: Whether the call has removed the key.
+        """The value, as it is stored; `None` if the key is what cannot be read."""
         self.is_removed = is_removed
+        """Whether the call has removed the key nevertheless, as `pop` and `popitem` can."""
 
 
 class ClientClosed(RuntimeError):
@@ -38,8 +38,8 @@ class ClientClosed(RuntimeError):
 class RaftmapError(Exception):
     """A call failed. Its class says whether the write may have been applied."""
 
-    #: Whether the write may have been applied.
     maybe_applied = False
+    """Whether the write may have been applied."""
 
     def __init__(
         self,
@@ -54,20 +54,20 @@ class RaftmapError(Exception):
     ) -> None:
         # The reason alone: an exception is copied and pickled by its arguments and its attributes.
         super().__init__(reason)
-        #: What happened, in words.
         self.reason = reason
-        #: The server's code, a name of `Failure.Code` in `map.proto`; empty if no server responded.
+        """What happened, in words."""
         self.code = code
-        #: With `INVALID` and `TOO_LARGE`: the field of the request; otherwise empty.
+        """The server's error code, such as `NO_QUORUM`; empty if no server responded."""
         self.field = field
-        #: With `TOO_LARGE` and `OVERLOADED`: what the server allows; otherwise 0.
+        """With `INVALID` and `TOO_LARGE`: the field of the request; otherwise empty."""
         self.limit = limit
-        #: The server that reported the error (`host:port`); empty if none did.
+        """With `TOO_LARGE` and `OVERLOADED`: what the server allows; otherwise 0."""
         self.server = server
-        #: How many attempts the client made.
+        """The server that reported the error (`host:port`); empty if none did."""
         self.attempts = attempts
-        #: Whether the same call would fail again in the same way.
+        """How many attempts the client made."""
         self.is_final = is_final
+        """Whether the same call would fail again in the same way."""
 
     def __str__(self) -> str:
         facts = [
@@ -82,14 +82,15 @@ class RaftmapError(Exception):
 
 
 class NotApplied(RaftmapError):
-    """The write was not applied and will not be, so it can be repeated. Every failed read is this, too."""
+    """The write was not applied and will not be, so it can be repeated. Every failed read raises this, too."""
 
 
 class NotFree(NotApplied):
-    """Somebody else held the lock for as long as the call was to wait for it."""
+    """The lock was not free within `wait` seconds."""
 
 
 class OutcomeUnknown(RaftmapError):
     """The write may have been applied, or may still be. A new call would be a new write, so read first."""
 
     maybe_applied = True
+    """True, because the write may have been applied."""

@@ -58,10 +58,11 @@ _excused: ContextVar[Running | None] = ContextVar("raftmap outside_transaction",
 
 @contextmanager
 def outside_transaction() -> Iterator[None]:
-    """Says that the calls in this block are meant to bypass the transaction or update whose function runs.
+    """Says that the calls in a `with` block are meant to bypass the transaction or update whose function runs.
 
     They take effect at once, stay if the function fails, and are repeated if it runs again. Elsewhere in a function,
-    such calls issue a `UserWarning`.
+    such calls issue a `UserWarning`, once for each line. The client finds them through context variables, so it notices
+    those of the tasks that the function starts, but not those of other threads.
     """
     outer = _excused.get()
     _excused.set(_running.get())

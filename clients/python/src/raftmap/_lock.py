@@ -32,7 +32,7 @@ A = TypeVar("A", bound="AsyncLock")
 
 
 class Lock(Locking):
-    """A lock, or an office to which one program is elected. `with` acquires and releases it.
+    """A lock or an election, from `Client.lock` or `Client.lead`. `with` acquires and releases it.
 
     While it is held, a thread renews it. A forked process does not hold the locks of its parent.
     """
@@ -45,7 +45,7 @@ class Lock(Locking):
 
     @property
     def lost(self) -> Lost:
-        """Tells when the lock is lost: `lost.wait()`."""
+        """The loss of the lock, as an event: `lost.wait()` waits for it."""
         return Lost(self._lease)
 
     def acquire(self: L) -> L:
@@ -63,9 +63,10 @@ class Lock(Locking):
     @overload
     def transact(self, then: Iterable[Operation], *, timeout: float | None = None) -> Committed: ...
     def transact(self, then: Any, *, timeout: float | None = None) -> Any:
-        """With a function: like `Client.transact`, but it raises `NotApplied` and writes nothing if the lock is lost.
+        """Runs a function like the client's `transact`, or runs operations, but only while the lock is held.
 
-        With operations: runs them in one atomic step, if the lock is still held. `succeeded` says so.
+        If the lock is lost, nothing is written. With a function, the call then raises `NotApplied`. With operations,
+        `succeeded` is false.
         """
         if is_function(then):
             fenced = self._fenced(self._client._map, timeout)
@@ -88,7 +89,10 @@ class Lock(Locking):
 
 
 class AsyncLock(Locking):
-    """The same for `async with`: a task renews the lock."""
+    """Like `Lock`, for `async with`, which also releases it on cancellation. A task renews it.
+
+    Await `acquire`, `transact` and `release`.
+    """
 
     def __init__(
         self, client: AsyncClient, key: Text, value: Text | None, ttl: float | timedelta, wait: float | None
@@ -98,9 +102,15 @@ class AsyncLock(Locking):
 
     @property
     def lost(self) -> AsyncLost:
+        """The loss of the lock, as an event: `await lost.wait()` waits for it."""
         return AsyncLost(self._lease)
 
     async def acquire(self: A) -> A:
+        """Waits until the lock is free, and takes it.
+
+        Raises:
+            NotFree: If it was not free in time.
+        """
         lease = await self._acquire()
         self._renewing = asyncio.ensure_future(self._keep(lease))
         return self
@@ -112,12 +122,18 @@ class AsyncLock(Locking):
     @overload
     async def transact(self, then: Iterable[Operation], *, timeout: float | None = None) -> Committed: ...
     async def transact(self, then: Any, *, timeout: float | None = None) -> Any:
+        """Runs a function like the client's `transact`, or runs operations, but only while the lock is held.
+
+        If the lock is lost, nothing is written. With a function, the call then raises `NotApplied`. With operations,
+        `succeeded` is false.
+        """
         if is_function(then):
             fenced = self._fenced(self._client._map, timeout)
             return await fenced.run(lambda attempt: AsyncTransaction(self._client, attempt)._run(then))
         return await self._transact(then, timeout)
 
     async def release(self, *, timeout: float | None = None) -> None:
+        """Lets others have the lock at once. If it is lost already, nothing happens."""
         await self._release(timeout)
 
     async def __aenter__(self: A) -> A:
@@ -146,15 +162,17 @@ class Lost:
 
 
 class AsyncLost:
-    """The loss of a lock, for a task that waits for it."""
+    """Like `Lost`, for a task. Await `wait`."""
 
     def __init__(self, lease: Lease) -> None:
         self._lease = lease
 
     def is_set(self) -> bool:
+        """Whether the lock is lost, or may be."""
         return self._lease.is_lost
 
     async def wait(self, timeout: float | None = None) -> bool:
+        """Waits until the lock is lost, and returns `True`; `False` after `timeout` seconds, or once it is released."""
         return await self._lease.wait(_end(timeout))
 
 

@@ -58,6 +58,7 @@ class Locking:
         """`core` returns the current one, or raises `ClientClosed`."""
         self._core, self._io = core, io
         self.key = to_bytes(key)
+        """The key that is the lock."""
         self._value = None if value is None else to_bytes(value)
         self._ttl = to_ttl_ms(ttl) / 1000
         check_seconds("wait", wait)
@@ -69,9 +70,11 @@ class Locking:
 
     @property
     def token(self) -> int:
-        """A number that rises with each holder. Send it with each request to what the lock protects, which should
-        refuse an older one after a newer one: so it is safe from a program that stood still, and does not know yet
-        that it has lost the lock."""
+        """The fencing token: a number that rises with each holder.
+
+        Send it with each request to the system that the lock protects. That system should refuse an older token after a
+        newer one, because a paused program may not know yet that it has lost the lock.
+        """
         return self._lease.token
 
     @property

@@ -63,7 +63,7 @@ class Mirrored:
 
     @property
     def age(self) -> float:
-        """Seconds since a server has confirmed that nothing is missing: a few, while the servers can be reached."""
+        """Seconds since a server last confirmed that the copy is complete: a few, while the servers can be reached."""
         self._resume()
         return self._watching.age
 
@@ -101,9 +101,9 @@ class Mirrored:
 
 
 class Mirror(Mirrored):
-    """A copy of the entries under a prefix, which a thread keeps up to date until `close()`.
+    """A copy of the entries under a prefix, which a thread keeps up to date until `close()` or the end of `with`.
 
-    In a forked process, the first use loads the entries again, and starts another thread.
+    In a forked process, the first use waits until it has loaded the entries again.
     """
 
     def __init__(self, watch: Watch) -> None:
@@ -141,8 +141,9 @@ class Mirror(Mirrored):
             self._resuming.leave()
 
     def changed(self, *, timeout: float | None = None) -> int | None:
-        """Waits until something has changed since the last call, and returns the revision; `None` after `timeout`
-        seconds, or once the mirror is closed.
+        """Waits until something has changed since the last call, and returns the revision.
+
+        It returns `None` after `timeout` seconds, or once the mirror is closed.
 
         Raises:
             NotApplied: If no server responds. The mirror keeps what it has, and continues when one does.
@@ -154,7 +155,7 @@ class Mirror(Mirrored):
             return self._take_news() if self._has_news else None
 
     def close(self) -> None:
-        """Ends the updates."""
+        """Stops updating the copy."""
         self._watch.close()
         with self._news:
             self._news.notify_all()
@@ -183,7 +184,10 @@ class Mirror(Mirrored):
 
 
 class AsyncMirror(Mirrored):
-    """The same for `asyncio`: a task keeps it up to date. In a forked process, its use raises `RuntimeError`."""
+    """Like `Mirror`, but a task keeps it up to date. Await `changed` and `close`; reads need no `await`.
+
+    It belongs to its event loop. In a forked process, its use raises `RuntimeError`.
+    """
 
     _is_inherited = False
 
@@ -204,6 +208,13 @@ class AsyncMirror(Mirrored):
             raise RuntimeError("this mirror is updated by the event loop of another process: create it after the fork")
 
     async def changed(self, *, timeout: float | None = None) -> int | None:
+        """Waits until something has changed since the last call, and returns the revision.
+
+        It returns `None` after `timeout` seconds, or once the mirror is closed.
+
+        Raises:
+            NotApplied: If no server responds. The mirror keeps what it has, and continues when one does.
+        """
         check_seconds("timeout", timeout)
         self._resume()
 
@@ -216,6 +227,7 @@ class AsyncMirror(Mirrored):
         return self._take_news() if self._has_news else None
 
     async def close(self) -> None:
+        """Stops updating the copy."""
         await self._watch.close()
         await self._following
 

@@ -73,7 +73,9 @@ class Configured:
             map: The map to read and write. The default map has the empty name.
 
         Without `certs` and `ca`, connections are not encrypted. This is for servers that run with `--insecure`.
-        Files are read again for each new connection.
+        Files are read again for each new connection, and when a server refuses them. While they are unreadable or do
+        not match, the client uses the last good ones. Except on Linux, a key that is given as PEM needs a writable
+        folder.
 
         Raises:
             ConfigurationError: If an argument is invalid.

@@ -28,7 +28,11 @@ _READS = ("[]", "get", "get_many", "contains", "count", "len", "is_empty")
 
 
 class Transaction:
-    """The argument of the function of `Client.transact`. `tx[stock]` is that typed map within the transaction."""
+    """The argument of the function of `Client.transact`. `tx[stock]` is the typed map `stock` as a `TransactionMap`.
+
+    Using it after the function has returned raises `RuntimeError`. So does writing a key through the typed map itself
+    after the function has read it.
+    """
 
     def __init__(self, client: Client, attempt: Attempt) -> None:
         self._client, self._attempt = client, attempt
@@ -45,7 +49,7 @@ class Transaction:
 
 
 class AsyncTransaction:
-    """The same for `AsyncClient.transact`."""
+    """Like `Transaction`, for `AsyncClient.transact`. `tx[stock]` is an `AsyncTransactionMap`."""
 
     def __init__(self, client: AsyncClient, attempt: Attempt) -> None:
         self._client, self._attempt = client, attempt

@@ -117,10 +117,10 @@ class View(Generic[K, V]):
 
 
 class TransactionMap(View[K, V]):
-    """A typed map within a transaction. The methods are those of `TypedMap`.
+    """A typed map within a transaction, with the operators of `TypedMap`. Reads see the transaction's own writes.
 
-    A value that was read, also by a loop, can be changed in place. A key that was read keeps its expiry unless a `ttl`
-    is given. A loop has the keys that exist when it begins, without those that are deleted meanwhile.
+    Each read of a key, also by a loop, returns the same object. If you change that object in place, it is written. A
+    loop has the keys that exist when it begins, except those that the function deletes meanwhile.
     """
 
     def __iter__(self) -> Iterator[K]:
@@ -151,6 +151,7 @@ class TransactionMap(View[K, V]):
     @overload
     def get(self, key: K, /, default: V | T) -> V | T: ...
     def get(self, key: K, /, default: Any = None) -> Any:
+        """Returns the value of a key, or `default` if the key does not exist."""
         return run(self._get(key, default))
 
     @overload
@@ -158,9 +159,15 @@ class TransactionMap(View[K, V]):
     @overload
     def get_many(self, keys: Iterable[K], /, default: V | T) -> list[V | T]: ...
     def get_many(self, keys: Iterable[K], /, default: Any = None) -> Any:
+        """Returns the values of several keys, in their order. A missing key gives `default`."""
         return run(self._get_many(keys, default))
 
     def put(self, key: K, value: V, *, ttl: float | timedelta | None = None) -> None:
+        """Sets a key with the commit. It expires after `ttl` (seconds).
+
+        If the transaction has read the key, it keeps its unknown fields, and without `ttl` also its expiry. Otherwise
+        it is replaced.
+        """
         self._attempt.put(self._coding, key, value, ttl_ms(ttl))
 
     def replace(self, key: K, value: V, *, ttl: float | timedelta | None = None) -> None:
@@ -176,6 +183,7 @@ class TransactionMap(View[K, V]):
         return run(self._move(key, target._coding, target_key))
 
     def expire(self, key: K, ttl: float | timedelta | None) -> bool:
+        """Lets a key expire `ttl` seconds after the commit; with `None`, never. Returns whether the key exists."""
         return run(self._expire(key, ttl))
 
     @overload
@@ -183,9 +191,11 @@ class TransactionMap(View[K, V]):
     @overload
     def pop(self, key: K, /, default: V | T) -> V | T: ...
     def pop(self, key: K, /, default: Any = MISSING) -> Any:
+        """Deletes a key, and returns its value. If it does not exist, returns `default` or else raises `KeyError`."""
         return run(self._pop(key, default))
 
     def setdefault(self, key: K, default: V, /, *, ttl: float | timedelta | None = None) -> V:
+        """Sets a key with this `ttl` if it is absent, and returns its value. An existing key stays as it is."""
         value: V = run(self._setdefault(key, default, ttl))
         return value
 
@@ -201,6 +211,7 @@ class TransactionMap(View[K, V]):
     @overload
     def keys(self, **options: Unpack[RangeOptions[K]]) -> Iterator[K]: ...
     def keys(self, **options: Any) -> Any:
+        """Returns a view of the keys. With any options of `range`, it returns an iterator instead."""
         return _iterate(self._loop(self._query(**options), self._read_key, keys_only=True)) if options else Keys(self)
 
     @overload
@@ -208,6 +219,7 @@ class TransactionMap(View[K, V]):
     @overload
     def values(self, **options: Unpack[RangeOptions[K]]) -> Iterator[V]: ...
     def values(self, **options: Any) -> Any:
+        """Returns a view of the values. With any options of `range`, it returns an iterator instead."""
         return _iterate(self._loop(self._query(**options), self._read_value)) if options else Values(self)
 
     @overload
@@ -215,6 +227,7 @@ class TransactionMap(View[K, V]):
     @overload
     def items(self, **options: Unpack[RangeOptions[K]]) -> Iterator[tuple[K, V]]: ...
     def items(self, **options: Any) -> Any:
+        """Returns a view of the keys with their values. With any options of `range`, it returns an iterator instead."""
         return _iterate(self._loop(self._query(**options), self._read_item)) if options else Items(self)
 
     def range(
@@ -227,7 +240,11 @@ class TransactionMap(View[K, V]):
         reverse: bool = False,
         limit: int | None = None,
     ) -> Iterator[tuple[K, V]]:
-        """The transaction commits only if no key has come, gone or changed in the range, up to its `limit`."""
+        """Iterates over the keys of a range and their values. It takes the options of a typed map, except `resume`.
+
+        The transaction commits only if no key has come, gone or changed in the range, up to its `limit`. Prefer `limit`
+        to `break`, after which the commit also depends on the keys that were loaded ahead.
+        """
         return self.items(start=start, end=end, after=after, prefix=prefix, reverse=reverse, limit=limit)
 
     def count(
@@ -239,7 +256,11 @@ class TransactionMap(View[K, V]):
         prefix: Bound[K] = None,
         limit: int | None = None,
     ) -> int:
-        """The transaction commits only if the range still has so many keys. With a `limit`, it is like `range`."""
+        """Returns the number of keys in a range, but at most `limit`.
+
+        The transaction commits only if the range still has so many keys. With a `limit`, it depends on the keys
+        themselves, as after `range`.
+        """
         return run(self._count(self._query(start=start, end=end, after=after, prefix=prefix, limit=limit)))
 
     def delete_range(

@@ -30,8 +30,12 @@ T = TypeVar("T")
 class TypedMap(MutableMapping[K, V]):
     """A map of the cluster that is used like a `dict`, in key order. `Client.typed` creates it.
 
-    Each method but `delete_range` is atomic, and has the client's timeout. Values are copies: to change one, use
-    `update`. A stored key or value of another type raises `DecodeError`.
+    It is a `MutableMapping`, with `m[key]`, `m[key] = value`, `del m[key]`, `in`, `for`, `reversed`, `len` and `bool`.
+    `m[key] = value` removes an expiry. `len` lets the server count all keys, whereas `bool` reads only one.
+
+    Each call but `delete_range` is atomic, and has the client's timeout. Values are copies: to change one, use
+    `update`. Writing a key or value of another type raises `TypeError` or `ValueError`, and sends nothing. Reading one
+    raises `DecodeError`. No map has the empty key: reading it finds nothing, and setting it raises `NotApplied`.
     """
 
     def __init__(self, client: Client, coding: Coding[K, V]) -> None:
@@ -93,6 +97,7 @@ class TypedMap(MutableMapping[K, V]):
     @overload
     def get(self, key: K, /, default: V | T) -> V | T: ...
     def get(self, key: K, /, default: Any = None) -> Any:
+        """Returns the value of a key, or `default` if the key does not exist."""
         stored = self._coding.key(key)
         value = run(self._calls.get(stored))
         return default if value is None else self._coding.read_value(stored, value)
@@ -102,7 +107,7 @@ class TypedMap(MutableMapping[K, V]):
     @overload
     def get_many(self, keys: Iterable[K], /, default: V | T) -> list[V | T]: ...
     def get_many(self, keys: Iterable[K], /, default: Any = None) -> Any:
-        """Returns the values of several keys, in their order, all read at one revision."""
+        """Returns the values of several keys, in their order, all at one revision. A missing key gives `default`."""
         return run(self._calls.get_many(keys, default))
 
     def ttl(self, key: K) -> float | None:
@@ -122,10 +127,14 @@ class TypedMap(MutableMapping[K, V]):
     @overload
     def pop(self, key: K, /, default: V | T) -> V | T: ...
     def pop(self, key: K, /, default: Any = MISSING) -> Any:
+        """Deletes a key, and returns its value. If it does not exist, returns `default` or else raises `KeyError`."""
         return run(self._calls.pop(key, default))
 
     def popitem(self) -> tuple[K, V]:
-        """Removes the first key, and returns it with its value. No other caller gets the same entry."""
+        """Removes the first key, and returns it with its value. No other caller gets the same entry.
+
+        If the map is empty, it raises `KeyError`.
+        """
         return run(self._calls.popitem())
 
     def setdefault(self, key: K, default: V, /, *, ttl: float | timedelta | None = None) -> V:
@@ -133,6 +142,7 @@ class TypedMap(MutableMapping[K, V]):
         return run(self._calls.setdefault(key, default, ttl))
 
     def clear(self) -> None:
+        """Removes all keys at once, however many there are."""
         run(self._calls.clear())
 
     @overload
@@ -140,7 +150,7 @@ class TypedMap(MutableMapping[K, V]):
     @overload
     def keys(self, **options: Unpack[LoopOptions[K]]) -> Iterator[K]: ...
     def keys(self, **options: Any) -> Any:
-        """With the options of `range`, this and the next two methods return an iterator instead of a view."""
+        """Returns a view of the keys. With any options of `range`, it returns an iterator instead."""
         return self._keys(**options) if options else Keys(self)
 
     @overload
@@ -148,6 +158,7 @@ class TypedMap(MutableMapping[K, V]):
     @overload
     def values(self, **options: Unpack[LoopOptions[K]]) -> Iterator[V]: ...
     def values(self, **options: Any) -> Any:
+        """Returns a view of the values. With any options of `range`, it returns an iterator instead."""
         return self._values(**options) if options else Values(self)
 
     @overload
@@ -155,6 +166,7 @@ class TypedMap(MutableMapping[K, V]):
     @overload
     def items(self, **options: Unpack[LoopOptions[K]]) -> Iterator[tuple[K, V]]: ...
     def items(self, **options: Any) -> Any:
+        """Returns a view of the keys with their values. With any options of `range`, it returns an iterator instead."""
         return self.range(**options) if options else Items(self)
 
     def range(
@@ -168,10 +180,20 @@ class TypedMap(MutableMapping[K, V]):
         limit: int | None = None,
         resume: bool = False,
     ) -> Iterator[tuple[K, V]]:
-        """Iterates over the keys from `start` (inclusive) to `end` (exclusive) and their values, at one revision.
+        """Iterates over the keys of a range and their values, in key order and at one revision.
 
-        `after` leaves out the keys up to this one, for paging. With `resume`, it continues at a later revision if its
-        server fails.
+        It loads the entries as you read them. The body of the loop can be slow, and can call the client. With asyncio
+        or gevent, one pass of it must not block the event loop for 20 s, or the server may close the connection.
+
+        Args:
+            start: The first key, inclusive. If keys are tuples, each bound can also be their first parts.
+            end: The end of the range, exclusive.
+            after: Only the keys after this one, for paging.
+            prefix: Only the keys that begin with it. Integers, UUIDs and dates have no prefix.
+            reverse: Whether to begin with the last key.
+            limit: The largest number of entries.
+            resume: If the server fails, continue after the last key, at a later revision. Without it, the loop raises
+                `NotApplied`.
         """
         loop = self._calls.loop(
             start=start, end=end, after=after, prefix=prefix, reverse=reverse, limit=limit, resume=resume
@@ -221,16 +243,16 @@ class TypedMap(MutableMapping[K, V]):
         self: TypedMap[str, V], entries: SupportsKeysAndGetItem[str, V] | Iterable[tuple[str, V]] = (), /, **more: V
     ) -> None: ...
     def update(self, first: Any = MISSING, function: Any = MISSING, /, **keywords: Any) -> Any:
-        """With a key and a function: replaces the value by the function's result, and returns that.
+        """Replaces the value of a key by a function's result, or sets all keys of a mapping, in one atomic step.
 
-        stock.update("apples", lambda count: count + 1, default=0)
+        The function gets the current value. If the key does not exist, it gets `default`, or `None`. The call returns
+        the new value. The rules of `transact` apply to the function. If it changes its argument and returns `None`, as
+        `list.append` does, the call raises `TypeError`.
 
-        If the key does not exist, the function gets `default`, or `None`. The rules of `transact` apply. Concurrent
-        updates of one key share their reads and commits.
+        Concurrent updates of one key share a read and a commit, and the timeout includes the wait for the others. Each
+        function runs on its caller's thread, or with a copy of its task's context variables.
 
-        With a mapping: sets all its keys in one atomic step.
-
-        `ttl` sets the expiry, as in `put`.
+        The keys expire after `ttl`. Without it, a function keeps the expiry, and a mapping removes it.
         """
         return run(self._calls.update(first, function, keywords))
 
@@ -239,15 +261,25 @@ class TypedMap(MutableMapping[K, V]):
     ) -> T:
         """Gives the function a dict of those `keys` that exist, writes what it changes there, and returns its result.
 
-        The change is atomic and applied once. The keys that it sets expire after `ttl`, or keep their expiry. If
-        another client changes one of the keys meanwhile, the function runs again. If it raises, nothing is written.
+        The change is atomic and applied once. The keys that it sets expire after `ttl`, or keep their expiry. If the
+        function raises, or sets a key that is not in `keys`, nothing is written.
+
+        If another client changes one of the keys meanwhile, the function runs again. If conflicts or the function last
+        for the client's timeout, the call raises `NotApplied`. The function must not be `async` or a generator. If it
+        writes one of its keys through the map, that raises `RuntimeError`.
+
+        Calls of one client queue for each key. This call counts as writing all its keys, so use the client's `transact`
+        if many calls only read a key.
         """
         return run(self._calls.transact(keys, function, ttl))
 
     def watch(
         self, *, start: Bound[K] = None, end: Bound[K] = None, prefix: Bound[K] = None, after: int = 0
     ) -> TypedWatch[K, V]:
-        """Returns the entries of a range, then every change to them, like `Client.watch`. `after` is a revision."""
+        """Returns the entries of a range, then every change to them, like the client's `watch`.
+
+        With `after`, the revision of an earlier batch, it continues there.
+        """
         first, behind = self._calls.watched(start, end, prefix)
         return TypedWatch(self._client.watch(start=first, end=behind, after=natural("after", after)), self._coding)
 

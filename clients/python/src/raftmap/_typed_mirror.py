@@ -25,7 +25,7 @@ class TypedMirrored(Mapping[K, V]):
 
     @property
     def age(self) -> float:
-        """Seconds since a server has confirmed that nothing is missing."""
+        """Seconds since a server last confirmed that the copy is complete: a few, while the servers can be reached."""
         return self._mirror.age
 
     def __getitem__(self, key: K) -> V:
@@ -46,9 +46,11 @@ class TypedMirrored(Mapping[K, V]):
         return f"<{type(self).__name__} {self._coding.name!r}>"
 
     def items(self) -> ItemsView[K, V]:
+        """Returns a view of the keys with their values, in key order."""
         return _Items(self)
 
     def values(self) -> ValuesView[V]:
+        """Returns a view of the values, in key order."""
         return _Values(self)
 
 
@@ -72,15 +74,25 @@ class _Values(ValuesView[V]):
 
 
 class TypedMirror(TypedMirrored[K, V]):
-    """A read-only copy of a typed map, which a thread keeps up to date until `close()`; see `Mirror`."""
+    """A copy of a typed map in memory, as a read-only `Mapping`. It is kept up to date like a `Mirror`.
+
+    A value of another type fails only the reads that include it.
+    """
 
     _mirror: Mirror
 
     def changed(self, *, timeout: float | None = None) -> int | None:
-        """Waits for a change, like `Mirror.changed`."""
+        """Waits until something has changed since the last call, and returns the revision.
+
+        It returns `None` after `timeout` seconds, or once the mirror is closed.
+
+        Raises:
+            NotApplied: If no server responds. The mirror keeps what it has, and continues when one does.
+        """
         return self._mirror.changed(timeout=seconds("timeout", timeout))
 
     def close(self) -> None:
+        """Stops updating the copy."""
         self._mirror.close()
 
     def __enter__(self) -> TypedMirror[K, V]:
@@ -91,14 +103,22 @@ class TypedMirror(TypedMirrored[K, V]):
 
 
 class AsyncTypedMirror(TypedMirrored[K, V]):
-    """The same for `asyncio`. Reads need no `await`."""
+    """Like `TypedMirror`, but kept up to date like an `AsyncMirror`. Await `changed` and `close`."""
 
     _mirror: AsyncMirror
 
     async def changed(self, *, timeout: float | None = None) -> int | None:
+        """Waits until something has changed since the last call, and returns the revision.
+
+        It returns `None` after `timeout` seconds, or once the mirror is closed.
+
+        Raises:
+            NotApplied: If no server responds. The mirror keeps what it has, and continues when one does.
+        """
         return await self._mirror.changed(timeout=seconds("timeout", timeout))
 
     async def close(self) -> None:
+        """Stops updating the copy."""
         await self._mirror.close()
 
     async def __aenter__(self) -> AsyncTypedMirror[K, V]:

@@ -12,18 +12,24 @@ from ._watch import AsyncWatch, Watch
 
 
 class TypedChange(Generic[K, V]):
-    """What happened to a key. `key` and `value` raise `DecodeError`, so one bad entry does not hide the others."""
+    """A change of one key of a typed map.
+
+    A key or value of another type does not end the watch: only reading `key` or `value` raises `DecodeError`.
+    """
 
     def __init__(self, change: Change, coding: Coding[K, V]) -> None:
         self._change, self._coding = change, coding
         self.kind: Literal["put", "extended", "deleted", "expired"] = change.kind
-        #: Of the write that changed it.
+        """`put` if the key was set, or existed when the watch began; `extended` if only its expiry has changed."""
         self.revision = change.revision
-        #: When the key expires, in milliseconds since 1970 by the cluster's clock; `None`: never, or it is gone.
+        """The revision of the write that changed the key."""
         self.expires_at_ms = change.entry.expires_at_ms if change.entry else None
+        """When the key expires, in milliseconds since 1970 by the cluster's clock; `None` if never, or if it is gone.
+        """
 
     @property
     def key(self) -> K:
+        """The key."""
         return self._coding.read_key(self._change.key)
 
     @property
@@ -37,12 +43,19 @@ class TypedChange(Generic[K, V]):
 
 @dataclass(frozen=True)
 class TypedChanges(Generic[K, V]):
-    """All that changed up to one revision since the last time; see `Changes`."""
+    """A batch of a typed map's watch: all changes up to one revision since the last batch."""
 
     reset: bool
+    """Whether the batch has all entries, so that it replaces your copy.
+
+    That holds for the first batch, and if the servers have discarded changes that the watch needs.
+    """
     changes: list[TypedChange[K, V]]
+    """The changes, in order."""
     revision: int
+    """Nothing is missing up to this revision. Pass it as `after` to continue in another watch."""
     time_ms: int
+    """The cluster's time, in milliseconds since 1970. Treat entries that expire by then as gone."""
 
 
 def _typed(changes: Changes, coding: Coding[K, V]) -> TypedChanges[K, V]:
@@ -51,7 +64,7 @@ def _typed(changes: Changes, coding: Coding[K, V]) -> TypedChanges[K, V]:
 
 
 class TypedWatch(Iterator[TypedChanges[K, V]]):
-    """Iterates over the changes of a typed map, like `Watch`."""
+    """Iterates over batches of `TypedChanges`, like `Watch`. `with` closes it."""
 
     def __init__(self, watch: Watch, coding: Coding[K, V]) -> None:
         self._watch, self._coding = watch, coding
@@ -60,6 +73,7 @@ class TypedWatch(Iterator[TypedChanges[K, V]]):
         return _typed(next(self._watch), self._coding)
 
     def close(self) -> None:
+        """Ends the watch and its loop, also from another thread. So does closing the client."""
         self._watch.close()
 
     def __enter__(self) -> TypedWatch[K, V]:
@@ -70,7 +84,7 @@ class TypedWatch(Iterator[TypedChanges[K, V]]):
 
 
 class AsyncTypedWatch(AsyncIterator[TypedChanges[K, V]]):
-    """The same for `async for`."""
+    """Like `TypedWatch`, for `async for` and `async with`. Await `close`."""
 
     def __init__(self, watch: AsyncWatch, coding: Coding[K, V]) -> None:
         self._watch, self._coding = watch, coding
@@ -79,6 +93,7 @@ class AsyncTypedWatch(AsyncIterator[TypedChanges[K, V]]):
         return _typed(await anext(self._watch), self._coding)
 
     async def close(self) -> None:
+        """Ends the watch and its loop. So does closing the client."""
         await self._watch.close()
 
     async def __aenter__(self) -> AsyncTypedWatch[K, V]:

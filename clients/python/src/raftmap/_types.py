@@ -20,20 +20,22 @@ class Entry:
     """A key with its value."""
 
     key: bytes
+    """The key, as it is stored."""
     value: bytes
-    #: Of the write that set it.
+    """The value, as it is stored; empty with `keys_only`."""
     revision: int
-    #: When the key expires, in milliseconds since 1970 by the cluster's clock; `None`: never.
+    """The revision of the write that set the value."""
     expires_at_ms: int | None = None
+    """When the key expires, in milliseconds since 1970 by the cluster's clock; `None` if never."""
 
     @property
     def key_text(self) -> str:
-        """The key, which must be UTF-8."""
+        """The key as text. It must be UTF-8."""
         return self.key.decode()
 
     @property
     def value_text(self) -> str:
-        """The value, which must be UTF-8."""
+        """The value as text. It must be UTF-8."""
         return self.value.decode()
 
     @property
@@ -43,86 +45,94 @@ class Entry:
 
 
 class Written(NamedTuple):
-    """The result of a put that returns what it replaced."""
+    """The result of `exchange`."""
 
     revision: int
+    """The revision of the write."""
     previous: Entry | None
+    """The entry that was replaced; `None` if the key did not exist."""
 
 
 class Cleared(NamedTuple):
     """The result of `clear`."""
 
-    #: From which on the keys are gone.
     revision: int
-    #: Whether the map had any keys.
+    """The revision from which on the keys are gone."""
     had_keys: bool
+    """Whether the map had any keys."""
 
 
 @dataclass(frozen=True)
 class OperationResult:
     """What one operation of a transaction did."""
 
-    #: Of a get or an extend: the entry, if the key exists. Of an add: the entry with the sum.
     entry: Entry | None = None
-    #: Of a delete: whether the key existed.
+    """The entry that a `get` or an `extend` found, or the entry with the sum of an `add`."""
     deleted: bool = False
-    #: Of a put or a delete: the entry before it.
+    """Whether a `delete` found the key."""
     previous: Entry | None = None
+    """The entry that a `put` or a `delete` replaced."""
 
 
 @dataclass(frozen=True)
 class Committed:
-    """The result of a transaction."""
+    """The result of a transaction with conditions and operations."""
 
-    #: Whether all conditions held, so that `then` ran, and not `otherwise`.
     succeeded: bool
+    """Whether all conditions held, so that `then` ran, and not `otherwise`."""
     revision: int
-    #: One for each get that ran, in order.
+    """The revision of the transaction."""
     entries: list[Entry | None]
-    #: One for each operation that ran, in order.
+    """The result of each `get` that ran, in order."""
     results: list[OperationResult] = field(default_factory=list)
+    """The result of each operation that ran, in order."""
 
 
 @dataclass(frozen=True)
 class Change:
-    """What happened to a key."""
+    """A change of one key."""
 
     key: bytes
-    #: `put`: it was set, or was there when the watch began. `extended`: it expires at another time.
+    """The key."""
     kind: Literal["put", "extended", "deleted", "expired"]
-    #: The key as it is from then on; `None`: it is gone.
+    """`put` if the key was set, or existed when the watch began; `extended` if only its expiry has changed."""
     entry: Entry | None
-    #: Of the write that changed it.
+    """The entry after the change; `None` if the key was deleted or has expired."""
     revision: int
+    """The revision of the write that changed the key."""
 
     @property
     def key_text(self) -> str:
-        """The key, which must be UTF-8."""
+        """The key as text. It must be UTF-8."""
         return self.key.decode()
 
 
 @dataclass(frozen=True)
 class Changes:
-    """All that changed up to one revision since the last time."""
+    """A batch of a watch: all changes up to one revision since the last batch."""
 
-    #: Whether these are all entries that exist, so that what was known before counts no more. The first changes of a
-    #: watch are that, and those after a break that was too long for the servers.
     reset: bool
-    #: In order.
+    """Whether the batch has all entries, so that it replaces your copy.
+
+    That holds for the first batch, and if the servers have discarded changes that the watch needs.
+    """
     changes: list[Change]
-    #: Nothing is missing up to this revision. A later watch can begin after it.
+    """The changes, in order."""
     revision: int
-    #: The cluster's clock there, in milliseconds since 1970: entries that expire up to then do not exist any more, even
-    #: if no change has said so yet.
+    """Nothing is missing up to this revision. Pass it as `after` to continue in another watch."""
     time_ms: int = 0
+    """The cluster's time, in milliseconds since 1970. Treat entries that expire by then as gone."""
 
 
 class Role(IntEnum):
     """What a member of the cluster does."""
 
     ROLE_UNSPECIFIED = 0
+    """The role is not known."""
     VOTER = 1
+    """The server votes, and can become the leader."""
     LEARNER = 2
+    """The server receives the log, but does not vote."""
 
 
 @dataclass(frozen=True)
@@ -130,11 +140,17 @@ class Member:
     """A server of the cluster. What the responding server does not know is empty."""
 
     id: int
+    """The ID of the server."""
     client_address: str
+    """`host:port` for clients."""
     role: Role
+    """Whether the server votes."""
     leader: bool
+    """Whether the server is the leader."""
     version: str
+    """The version of raftmap that the server runs."""
     peer_address: str
+    """`host:port` for the other servers."""
 
 
 @dataclass(frozen=True)
@@ -142,68 +158,77 @@ class Members:
     """The servers of the cluster, as one of them knows them."""
 
     term: int
+    """The Raft term."""
     members: list[Member]
-    #: The log index of the last change of the members or their addresses.
+    """The servers."""
     membership_index: int
+    """The log index of the last change of the members or their addresses."""
 
 
 @dataclass(frozen=True)
 class Condition:
-    """What must hold of a key; see `absent`, `present`, `has_revision` and `has_value`."""
+    """A condition of a transaction. Create it with `absent`, `present`, `has_revision` or `has_value`."""
 
     key: bytes
+    """The key."""
     expected: bool | int | bytes
+    """Whether the key must exist, or its revision, or its value."""
 
 
 def absent(key: str | bytes) -> Condition:
-    """The key does not exist."""
+    """The condition that a key does not exist."""
     return Condition(to_bytes(key), False)
 
 
 def present(key: str | bytes) -> Condition:
-    """The key exists, with any value."""
+    """The condition that a key exists, with any value."""
     return Condition(to_bytes(key), True)
 
 
 def has_revision(key: str | bytes, revision: int) -> Condition:
-    """The key was last set at this revision; 0: it does not exist."""
+    """The condition that a key was last set at this revision. With 0, the key must not exist."""
     check_integer("revision", revision, ": pass `entry.revision`, or compare a value with `has_value` in `transact`")
     return Condition(to_bytes(key), int(revision))
 
 
 def has_value(key: str | bytes, value: str | bytes) -> Condition:
-    """The key exists, with this value."""
+    """The condition that a key exists, with this value."""
     return Condition(to_bytes(key), to_bytes(value))
 
 
 @dataclass(frozen=True)
 class Operation:
-    """A step of a transaction; see `put`, `delete`, `get`, `extend` and `add`."""
+    """An operation of a transaction. Create it with `put`, `delete`, `get`, `extend` or `add`."""
 
     kind: str
+    """The name of the function that created it."""
     key: bytes
+    """The key."""
     value: bytes = b""
+    """The value of a `put`."""
     ttl_ms: int = 0
+    """The time to live of a `put` or an `extend`, in milliseconds; 0 if the key does not expire."""
     amount: int = 0
+    """The amount of an `add`."""
 
 
 def put(key: str | bytes, value: str | bytes, *, ttl: float | timedelta | None = None) -> Operation:
-    """Sets a key. It expires after `ttl` (seconds); without it, it does not expire."""
+    """The operation that sets a key. It expires after `ttl` (seconds); without it, it does not expire."""
     return Operation("put", to_bytes(key), to_bytes(value), to_ttl_ms(ttl))
 
 
 def delete(key: str | bytes) -> Operation:
-    """Deletes a key."""
+    """The operation that deletes a key."""
     return Operation("delete", to_bytes(key))
 
 
 def get(key: str | bytes) -> Operation:
-    """Reads a key, as the operations before it left it."""
+    """The operation that reads a key, as the operations before it left it."""
     return Operation("get", to_bytes(key))
 
 
 def extend(key: str | bytes, *, ttl: float | timedelta | None = None) -> Operation:
-    """Lets a key expire `ttl` seconds from now on; without it, it does not expire. Value and revision stay.
+    """The operation that lets a key expire `ttl` seconds from now; without it, never. Value and revision stay.
 
     The result has no entry if the key does not exist.
     """
@@ -211,7 +236,7 @@ def extend(key: str | bytes, *, ttl: float | timedelta | None = None) -> Operati
 
 
 def add(key: str | bytes, amount: int) -> Operation:
-    """Adds to the whole number that a key holds, in decimal digits; a key that does not exist counts as 0.
+    """The operation that adds to a whole number in decimal digits. A key that does not exist counts as 0.
 
     The result's entry has the sum. If the value is no number, the transaction fails and changes nothing.
     """

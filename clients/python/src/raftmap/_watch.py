@@ -31,7 +31,7 @@ class Watching:
     """What both kinds of watches share. No server knows of it between two calls of `_next`."""
 
     def __init__(self, core: Callable[[], Core], request: Message, after: int, timeout: float | None = None) -> None:
-        """`core` returns the current one, or raises `ClientClosed`."""
+        # `core` returns the current one, or raises `ClientClosed`.
         check_integer("after", after)
         check_seconds("timeout", timeout)
         self._core, self._request, self._timeout = core, request, timeout
@@ -47,7 +47,7 @@ class Watching:
 
     @property
     def time_ms(self) -> int:
-        """`Changes.time_ms`. It also rises while nothing changes."""
+        """The cluster's time, as in `Changes.time_ms`. It also rises while nothing changes."""
         return self._resume.time_ms
 
     @property
@@ -57,7 +57,7 @@ class Watching:
 
     @property
     def has_ended(self) -> bool:
-        """Whether it was closed, or the client."""
+        """Whether the watch or its client is closed."""
         if not self._poll.has_ended:
             try:
                 self._core()
@@ -103,10 +103,9 @@ class Watching:
 
 
 class Watch(Watching, Iterator[Changes]):
-    """Iterates over changes, and waits for the next ones as long as it takes.
+    """Iterates over batches of `Changes`, and waits for the next one without a time limit.
 
-    `close()` ends it, also from another thread, and so does the end of the client. It continues in a forked process,
-    and after an error, with the next iteration: nothing is missing then.
+    After an error, and in a forked process, the next iteration continues without missing a change. `with` closes it.
     """
 
     def __next__(self) -> Changes:
@@ -115,6 +114,7 @@ class Watch(Watching, Iterator[Changes]):
         raise StopIteration
 
     def close(self) -> None:
+        """Ends the watch and its loop, also from another thread. So does closing the client."""
         self._end()
 
     def __enter__(self: W) -> W:
@@ -127,7 +127,7 @@ class Watch(Watching, Iterator[Changes]):
 
 
 class AsyncWatch(Watching, AsyncIterator[Changes]):
-    """The same for `async for`."""
+    """Like `Watch`, for `async for` and `async with`. Await `close`."""
 
     async def __anext__(self) -> Changes:
         if changes := await self._next():
@@ -135,6 +135,7 @@ class AsyncWatch(Watching, AsyncIterator[Changes]):
         raise StopAsyncIteration
 
     async def close(self) -> None:
+        """Ends the watch and its loop. So does closing the client."""
         self._end()
 
     async def __aenter__(self: A) -> A:

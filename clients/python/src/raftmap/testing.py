@@ -41,14 +41,14 @@ class TemporaryServer:
         self._process = ServerProcess()
         addresses = self._process.start()
         self._isolation = Isolation(addresses.endpoint)
-        #: `host:port` for `Client` and `AsyncClient`.
         self.endpoint: str = addresses.endpoint
-        #: `redis://host:port` for Redis clients.
+        """`host:port` for `Client` and `AsyncClient`."""
         self.redis_url: str = f"redis://{addresses.redis}"
-        #: `host:port` for etcd clients.
+        """`redis://host:port` for Redis clients."""
         self.etcd_endpoint: str = addresses.etcd
-        #: A client of this server, which is closed with it.
+        """`host:port` for etcd clients."""
         self.client: Client = Client(self.endpoint)
+        """A client of this server, which is closed with it."""
 
     @property
     def environment(self) -> dict[str, str]:
