@@ -78,15 +78,16 @@ function freshness(options) {
 class Entry {
   /** @param {EntryMessage} message */
   constructor({ key, value = "", revision, expiresAtMs }) {
-    /** @type {Bytes} */
+    /** The key, as it is stored. @type {Bytes} */
     this.key = Buffer.from(key, "base64");
-    /** Empty in a scan with `keysOnly`. @type {Bytes} */
+    /** The value, as it is stored. Empty with `keysOnly`. @type {Bytes} */
     this.value = Buffer.from(value, "base64");
-    /** Revision of the write that set the value. */
+    /** The revision of the write that set the value. */
     this.revision = BigInt(revision);
-    /** When the key expires, by the cluster's clock, in milliseconds since 1970. Missing if it does not expire. @type {number | undefined} */
-    this.expiresAtMs;
-    if (expiresAtMs) this.expiresAtMs = Number(expiresAtMs);
+    if (expiresAtMs) {
+      /** When the key expires, by the cluster's clock, in milliseconds since 1970. Missing if it does not expire. @type {number | undefined} */
+      this.expiresAtMs = Number(expiresAtMs);
+    }
   }
 
   /** The key as text. */
@@ -111,8 +112,8 @@ const entryIn = ({ entry }) => (entry ? new Entry(entry) : undefined);
 
 /**
  * @typedef {object} NewEntry
- * @property {Data} key
- * @property {Data} value
+ * @property {Data} key The key to set.
+ * @property {Data} value Its new value.
  * @property {number} [ttlMs] After how many milliseconds the key expires. Without it, the key does not expire.
  */
 
@@ -133,26 +134,26 @@ function putMessage(entry) {
  * @typedef {{ key: string, exists?: boolean, revision?: string, value?: string }} Condition
  */
 
-/** Holds if the key does not exist. @param {Data} key @returns {Condition} */
+/** The condition that a key does not exist. @param {Data} key @returns {Condition} */
 function absent(key) {
   checkArguments("absent", arguments);
   return { key: keyMessage(key), exists: false };
 }
 
-/** Holds if the key exists, with any value. @param {Data} key @returns {Condition} */
+/** The condition that a key exists, with any value. @param {Data} key @returns {Condition} */
 function present(key) {
   checkArguments("present", arguments);
   return { key: keyMessage(key), exists: true };
 }
 
-/** @deprecated The earlier name of `present`. @param {Data} key @returns {Condition} */
+/** The earlier name of `present`. @deprecated Use `present`. @param {Data} key @returns {Condition} */
 function exists(key) {
   checkArguments("exists", arguments);
   return present(key);
 }
 
 /**
- * Holds if the key was last set at this revision. Revision 0: if the key does not exist.
+ * The condition that a key was last set at this revision. With 0, the key must not exist.
  * @param {Data} key
  * @param {bigint | number} revision
  * @returns {Condition}
@@ -162,7 +163,7 @@ function hasRevision(key, revision) {
   return { key: keyMessage(key), revision: `${BigInt(revision)}` };
 }
 
-/** Holds if the key has this value. @param {Data} key @param {Data} value @returns {Condition} */
+/** The condition that a key has this value. @param {Data} key @param {Data} value @returns {Condition} */
 function hasValue(key, value) {
   checkArguments("hasValue", arguments);
   return { key: keyMessage(key), value: valueMessage(value) };
@@ -179,7 +180,7 @@ function hasValue(key, value) {
  */
 
 /**
- * Sets a key. Without `ttlMs`, the key does not expire.
+ * The operation that sets a key. Without `ttlMs`, the key does not expire.
  * @param {Data} key
  * @param {Data} value
  * @param {{ ttlMs?: number }} [options]
@@ -192,7 +193,7 @@ function put(key, value, options = {}) {
 }
 
 /**
- * Lets a key expire `ttlMs` from now on. Without it, the key does not expire. Value and revision stay.
+ * The operation that lets a key expire `ttlMs` from now. Without it, the key does not expire. Value and revision stay.
  * @param {Data} key
  * @param {{ ttlMs?: number }} [options]
  * @returns {Operation}
@@ -205,7 +206,7 @@ function extend(key, options = {}) {
 }
 
 /**
- * Adds to the whole number that a key holds, in decimal digits. A key that does not exist counts as 0. If the value is no number,
+ * The operation that adds to a whole number in decimal digits. A key that does not exist counts as 0. If the value is no number,
  * the transaction fails and changes nothing.
  * @param {Data} key
  * @param {bigint | number} amount
@@ -216,13 +217,13 @@ function add(key, amount) {
   return { add: { key: keyMessage(key), amount: `${BigInt(amount)}` } };
 }
 
-/** Deletes a key. @param {Data} key @returns {Operation} */
+/** The operation that deletes a key. @param {Data} key @returns {Operation} */
 function del(key) {
   checkArguments("del", arguments);
   return { delete: keyMessage(key) };
 }
 
-/** Reads a key. @param {Data} key @returns {Operation} */
+/** The operation that reads a key. @param {Data} key @returns {Operation} */
 function get(key) {
   checkArguments("get", arguments);
   return { get: keyMessage(key) };
@@ -231,8 +232,8 @@ function get(key) {
 /**
  * The keys that have the prefix and lie between the bounds. What is left out does not limit them.
  * @typedef {object} Range
- * @property {Data} [prefix]
- * @property {Data} [start] First key.
+ * @property {Data} [prefix] The keys that begin with this.
+ * @property {Data} [start] The first key, inclusive.
  * @property {Data} [after] The keys after this one, to continue a scan.
  * @property {Data} [end] The keys before this one.
  */

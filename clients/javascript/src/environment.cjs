@@ -11,7 +11,7 @@ const { readToken } = require("./tls.cjs");
  * Reads `ca.pem`, `NAME.pem` and `NAME.key` from a folder that `raftmap certs` has written. A client that gets these reads the files again
  * for each new connection.
  * @param {string} folder
- * @param {string} [name] whose certificate to use
+ * @param {string} [name] The name of the client certificate: `client` by default.
  * @returns {{ ca: Uint8Array, certificate: Uint8Array, key: Uint8Array }}
  */
 function readCertificates(folder, name = "client") {

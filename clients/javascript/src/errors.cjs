@@ -14,7 +14,7 @@
  * @property {unknown} [cause]
  */
 
-/** A call that failed: `NotApplied` or `OutcomeUnknown`. */
+/** A call that failed: `NotApplied` or `OutcomeUnknown`. If a signal ended the call, `cause` is the signal's reason. */
 class RaftmapError extends Error {
   /** @param {Facts} facts */
   constructor({ reason, code, field, limit, server, attempts, isFinal, cause }) {
@@ -47,13 +47,13 @@ class RaftmapError extends Error {
 /** The write was not applied and will not be, so it can be repeated. Every failed read ends with this error. */
 class NotApplied extends RaftmapError {}
 
-/** Somebody else holds the lock. */
+/** The lock was not free within `waitMs`. */
 class NotFree extends NotApplied {}
 
 /** The write may have been applied, or may still be. A new call is a new write, so read before you repeat it. */
 class OutcomeUnknown extends RaftmapError {}
 
-/** A stored key or value is not of the type of its typed map. */
+/** A stored key or value is not of the type of its typed map. `set` and `delete` still work for a key with such a value. */
 class DecodeError extends Error {
   /**
    * @param {string} message

@@ -127,7 +127,7 @@ async function free(calls, held, options) {
 }
 
 /**
- * A lock that this program holds. It is renewed until it is released or lost.
+ * A lock that this program holds. The client renews it three times within its `ttlMs`, until it is released or lost.
  *
  * It does not keep the process running. If that ends without a release, others can take the lock once it has expired.
  */
@@ -162,15 +162,15 @@ class Lock {
   }
 
   /**
-   * A number that rises with each holder. Send it with all that the lock protects, and refuse an older one there after a newer one: a
-   * program that stood still for a while does not know yet that it has lost the lock.
+   * The fencing token: a number that rises with each holder. Send it with each request to the system that the lock protects. That system
+   * should refuse an older token after a newer one, because a paused program may not know yet that it has lost the lock.
    */
   get token() {
     return this.#held.token;
   }
 
   /**
-   * Aborts when the lock is lost, or may be: when it was not possible to renew it for two thirds of its time to live. Hand it on to the work
+   * Aborts when the lock is lost, or may be: when no renewal has succeeded for two thirds of its `ttlMs`. Pass it to the work
    * that needs the lock. A release does not abort it.
    * @returns {AbortSignal}
    */
@@ -186,21 +186,25 @@ class Lock {
   }
 
   /**
-   * Like `client.transact(function)`, but commits only while the lock is held. If it is lost, the call fails with `NotApplied`.
    * @template R
    * @overload
    * @param {(tx: import("./typed/tx.cjs").Transaction) => R} change
-   * @param {CallOptions} [options] The timeout covers the whole call.
+   * @param {CallOptions} [options]
    * @returns {Promise<Awaited<R>>}
    */
   /**
-   * Runs operations in one step if the lock is still held: `succeeded` says so.
    * @overload
    * @param {import("./data.cjs").Operation[]} then
    * @param {CallOptions} [options]
    * @returns {Promise<import("./client.cjs").TransactionResult>}
    */
-  /** @param {any[]} given @returns {Promise<unknown>} */
+  /**
+   * Runs a function like `client.transact`, or runs operations, but only while the lock is held.
+   *
+   * If the lock is lost, nothing is written. With a function, the call then fails with `NotApplied`. With operations, `succeeded` is `false`.
+   * @param {any[]} given
+   * @returns {Promise<unknown>}
+   */
   transact(...given) {
     if (typeof given[0] !== "function") return this.#transactList(.../** @type {[any]} */ (given));
     refuseNested("lock.transact");
@@ -235,7 +239,7 @@ class Lock {
     }
   }
 
-  /** For `JSON.stringify`. */
+  /** Returns the key, the token and `isLost` for `JSON.stringify`. */
   toJSON() {
     return { ...dataJson("key", Buffer.from(this.key)), token: number(this.token), isLost: this.isLost };
   }

@@ -13,7 +13,7 @@ const { toBytes } = require("./data.cjs");
 const nameOf = (key) => toBytes(key, "a key").toString("latin1");
 
 /**
- * A copy of the entries under a prefix. It is kept up to date until `close()`, which a program needs to end by itself. To read from it takes no
+ * A copy of the entries under a prefix. It is kept up to date until `close()`. Until then, it keeps the process running. Reads use no
  * network.
  */
 class Mirror {
@@ -60,7 +60,7 @@ class Mirror {
     return this.#revision;
   }
 
-  /** How long ago a server has confirmed that nothing is missing: a few seconds, while the servers can be reached. */
+  /** The time since a server last confirmed that the copy is complete: a few seconds, while the servers can be reached. */
   get ageMs() {
     return this.#watching.ageMs;
   }
@@ -82,7 +82,7 @@ class Mirror {
     return this.#revision;
   }
 
-  /** Ends the updates. */
+  /** Stops updating the copy. */
   close() {
     this.#isOver = true;
     this.#abort.abort();

@@ -28,7 +28,11 @@ const abandoned = new FinalizationRegistry(({ cursor }) => cursor?.close());
  * `await` them all as an array.
  *
  * A loop may take as long as it needs. If its server fails, it ends with an error, or continues at a later revision with the option
- * `resume`. An awaited scan starts again by itself.
+ * `resume`. An awaited scan starts again by itself. One pass of a loop must not block the event loop for 20 s, or the server may close the
+ * connection; it can `await` for much longer.
+ *
+ * `break`, `return` and errors free the loop's snapshot on the server. If you call `next()` yourself, call `return()` when you stop early.
+ * Otherwise the snapshot stays until the iterator is garbage-collected, and takes one of the server's places for scans.
  * @template [Item=Entry]
  * @implements {AsyncIterable<Item>}
  * @implements {PromiseLike<Item[]>}
@@ -43,13 +47,14 @@ class Scan {
     this.#decode = decode;
   }
 
-  /** A scan of no entries. @returns {Scan<never>} */
+  /** A scan of no entries. @internal @returns {Scan<never>} */
   static empty() {
     return new Scan({ async *iterate() {}, all: async () => [] }, (item) => /** @type {never} */ (item));
   }
 
   /**
    * The same scan with other items.
+   * @internal
    * @template Item
    * @param {Scan} scan
    * @param {(entry: Entry) => Item} decode
@@ -59,12 +64,13 @@ class Scan {
     return new Scan(scan.#source, decode);
   }
 
-  /** @returns {AsyncGenerator<Item, void, undefined>} */
+  /** Starts a loop, which loads a page at a time. @returns {AsyncGenerator<Item, void, undefined>} */
   [Symbol.asyncIterator]() {
     return this.#source.iterate(this.#decode);
   }
 
   /**
+   * Loads all entries into an array, for `await`.
    * @template [T=Item[]]
    * @template [E=never]
    * @param {((entries: Item[]) => T | PromiseLike<T>) | null} [resolved]
@@ -76,6 +82,7 @@ class Scan {
   }
 
   /**
+   * Loads all entries, and handles an error like the `catch` of a promise.
    * @template [E=never]
    * @param {((error: any) => E | PromiseLike<E>) | null} [rejected]
    * @returns {Promise<Item[] | E>}
@@ -85,6 +92,7 @@ class Scan {
   }
 
   /**
+   * Loads all entries, and then calls a function like the `finally` of a promise.
    * @param {(() => void) | null} [settled]
    * @returns {Promise<Item[]>}
    */

@@ -14,13 +14,13 @@ const KINDS = { PUT: "put", EXTENDED: "extended", DELETED: "deleted", EXPIRED: "
 class Change {
   /** @param {ChangeKind} kind @param {Entry} entry @param {bigint} revision */
   constructor(kind, entry, revision) {
-    /** @type {import("./data.cjs").Bytes} */
+    /** The key, as it is stored. @type {import("./data.cjs").Bytes} */
     this.key = entry.key;
-    /** `put`, also for the entries that were there before; `extended`: it expires at another time; `deleted` or `expired`. */
+    /** `put` if the key was set, or existed when the watch began; `extended` if only its expiry has changed. */
     this.kind = kind;
-    /** The key as it is from then on. `undefined` if it is gone. */
+    /** The entry after the change; `undefined` if the key was deleted or has expired. */
     this.entry = kind === "put" || kind === "extended" ? entry : undefined;
-    /** Revision of the change. */
+    /** The revision of the change. */
     this.revision = revision;
   }
 
@@ -38,12 +38,11 @@ class Change {
 /**
  * What changed since the last time.
  * @typedef {object} Changes
- * @property {boolean} reset Whether these are all entries that there are: forget those of before. So it is at the beginning, and after a
- *   break that was longer than what the servers remember.
- * @property {Change[]} changes In order.
- * @property {bigint} revision Nothing is missing up to this revision. A later watch can go on `after` it.
- * @property {number} timeMs The cluster's clock there, in milliseconds since 1970: entries that expire up to then are gone, also if no change has
- *   said so yet.
+ * @property {boolean} reset Whether the batch has all entries, so that it replaces your copy. That holds for the first batch, and if the
+ *   servers have discarded changes that the watch needs.
+ * @property {Change[]} changes The changes, in order.
+ * @property {bigint} revision Nothing is missing up to this revision. Pass it as `after` to continue in another watch.
+ * @property {number} timeMs The cluster's time, in milliseconds since 1970. Treat entries that expire by then as gone.
  */
 
 /**

@@ -50,7 +50,7 @@ class Watching {
     return this.#watch.revision;
   }
 
-  /** `Changes.timeMs`. It also rises while nothing changes. */
+  /** The cluster's time, as in `Changes.timeMs`. It also rises while nothing changes. */
   get timeMs() {
     return this.#watch.timeMs;
   }
@@ -60,7 +60,7 @@ class Watching {
     return uptimeMs() - this.#confirmedAt;
   }
 
-  /** @returns {Promise<IteratorResult<Changes, void>>} */
+  /** Waits for the next batch of changes. @returns {Promise<IteratorResult<Changes, void>>} */
   next() {
     const step = this.#before.then(() => this.#next());
     this.#before = step.catch(() => {});
@@ -92,16 +92,18 @@ class Watching {
     return { done: true, value: undefined };
   }
 
-  /** @param {unknown} error @returns {Promise<IteratorResult<Changes, void>>} */
+  /** Ends the watch, and rejects with this error. @param {unknown} error @returns {Promise<IteratorResult<Changes, void>>} */
   async throw(error) {
     this.#isOver = true;
     throw error;
   }
 
+  /** Continues after the last batch that the watch has returned. */
   [Symbol.asyncIterator]() {
     return this;
   }
 
+  /** Ends the watch at the end of a block with `await using`. */
   async [Symbol.asyncDispose]() {
     await this.return();
   }

@@ -13,7 +13,7 @@ export type Parts = import("./typed/keys.cjs").Parts;
 export type TypedOptions<V> = import("./typed/coding.cjs").TypedOptions<V>;
 export type CallOptions = {
     /**
-     * How long the call may take, with all its attempts.
+     * How long the call may take, with all its attempts. By default, the client's timeout.
      */
     timeoutMs?: number;
     /**
@@ -27,20 +27,20 @@ export type CallOptions = {
 };
 export type Credentials = {
     /**
-     * Certificate of the CA that signed the servers' certificates. Without it, connections do not
-     * use TLS: only for servers that were started with `--insecure`.
+     * The certificate of the CA that signed the servers' certificates, in PEM. Without it, connections do not
+     * use TLS, which is only for servers that were started with `--insecure`.
      */
     ca?: string | Uint8Array;
     /**
-     * Certificate of this client.
+     * The certificate of this client, in PEM.
      */
     certificate?: string | Uint8Array;
     /**
-     * Private key of that certificate.
+     * The private key of that certificate, in PEM.
      */
     key?: string | Uint8Array;
     /**
-     * Token of a user, instead of a certificate.
+     * The token of a user, instead of a certificate.
      */
     token?: string;
     /**
@@ -58,8 +58,8 @@ export type OwnOptions = {
      */
     attemptTimeoutMs?: number;
     /**
-     * Whether to use the addresses that the members tell: yes by default. The given endpoints remain in use
-     * if those cannot be reached.
+     * Whether to use the addresses that the members advertise: yes by default. The given endpoints remain in use
+     * if those cannot be reached. Set it to `false` behind a proxy.
      */
     discover?: boolean;
     /**
@@ -139,6 +139,9 @@ export type TransactionResult = {
      * Whether all conditions held.
      */
     succeeded: boolean;
+    /**
+     * The revision of the transaction.
+     */
     revision: bigint;
     /**
      * What the `get` operations found.
@@ -169,6 +172,9 @@ export type WatchOptions = {
     signal?: AbortSignal;
 };
 export type Member = {
+    /**
+     * The ID of the server.
+     */
     id: string;
     /**
      * `host:port` for clients. Empty if the server that answered does not know it.
@@ -178,34 +184,55 @@ export type Member = {
      * `host:port` for the other servers.
      */
     peerAddress: string;
+    /**
+     * Whether the server votes.
+     */
     role: "VOTER" | "LEARNER";
+    /**
+     * Whether the server is the leader.
+     */
     leader: boolean;
+    /**
+     * The version of raftmap that the server runs.
+     */
     version: string;
 };
 /**
  * A client of one cluster.
  *
  * It finds the leader, asks another server if one fails, and repeats a call until its timeout. A write is applied once, however often it
- * is sent. A call that fails ends with `NotApplied` or `OutcomeUnknown`.
+ * is sent. A call that fails ends with `NotApplied` or `OutcomeUnknown`. An idle client does not keep the process running.
+ *
+ * `typed` returns a map that converts keys and values. The client's own calls work with bytes and revisions. `JSON.stringify` writes their
+ * results like `raftmap --json`, in camelCase. If one of them ignores or converts an argument, such as a revision that is given as text, it
+ * prints a warning with the code `RAFTMAP_ARGUMENT`, once; `node --trace-warnings` shows its place. A number in the place of a put's options
+ * causes a `TypeError`, because the key would never expire.
+ *
+ * Calls that start in one iteration of the event loop share a message, but each succeeds or fails on its own. At most 200 calls and 8 MiB of
+ * writes are in progress at once. Others wait in a queue, except transactions with `waitMs`.
  */
 declare class Client {
     #private;
     /**
-     * Connects with the first call.
+     * Creates a client, which connects with the first call.
+     *
+     * It reads the files of `readCertificates`, `tokenFile` and `fromEnvironment` again for each new connection, but not bytes that you have read
+     * or copied yourself. While the files are unreadable or do not match, it uses the last good ones. While no DNS server responds, it can resolve
+     * only the names that it has resolved before, and those in the hosts file.
      * @param {string | string[]} endpoints Some of the servers, as `"host1:port,host2:port"` or `["host1:port", "host2:port"]`.
      * @param {ClientOptions} [options]
      */
     constructor(endpoints: string | string[], options?: ClientOptions);
     /**
-     * A client with the settings of the command `raftmap`: `RAFTMAP_ENDPOINTS`, with `RAFTMAP_CERTS` and `RAFTMAP_AS`, or `RAFTMAP_CA`,
+     * Creates a client with the variables of the command `raftmap`: `RAFTMAP_ENDPOINTS`, with `RAFTMAP_CERTS` and `RAFTMAP_AS`, or `RAFTMAP_CA`,
      * `RAFTMAP_CERT` and `RAFTMAP_KEY`, or `RAFTMAP_TOKEN` or `RAFTMAP_TOKEN_FILE`, or `RAFTMAP_INSECURE`; and `RAFTMAP_TIMEOUT_MS`
      * and `RAFTMAP_MAP`.
      * @param {ClientOptions} [options] These take precedence.
      */
     static fromEnvironment(options?: ClientOptions): Client;
     /**
-     * Returns a client for another map of the same cluster. It has the settings of this one and shares its connections. To close it ends its own
-     * calls and watches alone. The default map has the name `""`.
+     * Returns a client for another map of the same cluster. It has the settings of this one and shares its connections. Closing it ends only its own
+     * calls and watches. The default map has the name `""`.
      * @param {string} name
      * @returns {Client}
      */
@@ -255,9 +282,19 @@ declare class Client {
      */
     /**
      * Returns a map of the cluster with values of the type `V`. The default map has the name `""`. Its keys are strings, or what `keys` says:
-     * safe integers with `"number"`, integers of up to 64 bits with `"bigint"`, `"uuid"`, `"bytes"`, or tuples as with `["string", "number"]`.
+     * safe integers with `"number"`, integers from -2⁶³ to 2⁶⁴ - 1 with `"bigint"`, UUIDs as strings with `"uuid"`, a `Uint8Array` with `"bytes"`, or
+     * tuples with an array of these names. If you name the type of a tuple's values, name its parts too: `typed<Booking, ["string", "number"]>`.
+     *
+     * Without a `codec`, values are stored as JSON, and one that would not come back unchanged causes an error:
+     *
+     * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
+     *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
+     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`.
+     *
+     * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in
+     * exponent notation.
      * @param {string} name
-     * @param {TypedOptions<any> & { keys?: keyof import("./typed/keys.cjs").Keys | Parts }} [options]
+     * @param {TypedOptions<any> & { keys?: keyof import("./typed/keys.cjs").Keys | Parts }} options
      * @returns {TypedMap<any, any>}
      */
     typed<V = unknown>(name: string, options?: TypedOptions<V> & {
@@ -308,9 +345,19 @@ declare class Client {
      */
     /**
      * Returns a map of the cluster with values of the type `V`. The default map has the name `""`. Its keys are strings, or what `keys` says:
-     * safe integers with `"number"`, integers of up to 64 bits with `"bigint"`, `"uuid"`, `"bytes"`, or tuples as with `["string", "number"]`.
+     * safe integers with `"number"`, integers from -2⁶³ to 2⁶⁴ - 1 with `"bigint"`, UUIDs as strings with `"uuid"`, a `Uint8Array` with `"bytes"`, or
+     * tuples with an array of these names. If you name the type of a tuple's values, name its parts too: `typed<Booking, ["string", "number"]>`.
+     *
+     * Without a `codec`, values are stored as JSON, and one that would not come back unchanged causes an error:
+     *
+     * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
+     *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
+     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`.
+     *
+     * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in
+     * exponent notation.
      * @param {string} name
-     * @param {TypedOptions<any> & { keys?: keyof import("./typed/keys.cjs").Keys | Parts }} [options]
+     * @param {TypedOptions<any> & { keys?: keyof import("./typed/keys.cjs").Keys | Parts }} options
      * @returns {TypedMap<any, any>}
      */
     typed<V = unknown>(name: string, options: TypedOptions<V> & {
@@ -361,9 +408,19 @@ declare class Client {
      */
     /**
      * Returns a map of the cluster with values of the type `V`. The default map has the name `""`. Its keys are strings, or what `keys` says:
-     * safe integers with `"number"`, integers of up to 64 bits with `"bigint"`, `"uuid"`, `"bytes"`, or tuples as with `["string", "number"]`.
+     * safe integers with `"number"`, integers from -2⁶³ to 2⁶⁴ - 1 with `"bigint"`, UUIDs as strings with `"uuid"`, a `Uint8Array` with `"bytes"`, or
+     * tuples with an array of these names. If you name the type of a tuple's values, name its parts too: `typed<Booking, ["string", "number"]>`.
+     *
+     * Without a `codec`, values are stored as JSON, and one that would not come back unchanged causes an error:
+     *
+     * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
+     *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
+     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`.
+     *
+     * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in
+     * exponent notation.
      * @param {string} name
-     * @param {TypedOptions<any> & { keys?: keyof import("./typed/keys.cjs").Keys | Parts }} [options]
+     * @param {TypedOptions<any> & { keys?: keyof import("./typed/keys.cjs").Keys | Parts }} options
      * @returns {TypedMap<any, any>}
      */
     typed<V = unknown>(name: string, options: TypedOptions<V> & {
@@ -414,9 +471,19 @@ declare class Client {
      */
     /**
      * Returns a map of the cluster with values of the type `V`. The default map has the name `""`. Its keys are strings, or what `keys` says:
-     * safe integers with `"number"`, integers of up to 64 bits with `"bigint"`, `"uuid"`, `"bytes"`, or tuples as with `["string", "number"]`.
+     * safe integers with `"number"`, integers from -2⁶³ to 2⁶⁴ - 1 with `"bigint"`, UUIDs as strings with `"uuid"`, a `Uint8Array` with `"bytes"`, or
+     * tuples with an array of these names. If you name the type of a tuple's values, name its parts too: `typed<Booking, ["string", "number"]>`.
+     *
+     * Without a `codec`, values are stored as JSON, and one that would not come back unchanged causes an error:
+     *
+     * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
+     *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
+     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`.
+     *
+     * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in
+     * exponent notation.
      * @param {string} name
-     * @param {TypedOptions<any> & { keys?: keyof import("./typed/keys.cjs").Keys | Parts }} [options]
+     * @param {TypedOptions<any> & { keys?: keyof import("./typed/keys.cjs").Keys | Parts }} options
      * @returns {TypedMap<any, any>}
      */
     typed<V = unknown>(name: string, options: TypedOptions<V> & {
@@ -467,9 +534,19 @@ declare class Client {
      */
     /**
      * Returns a map of the cluster with values of the type `V`. The default map has the name `""`. Its keys are strings, or what `keys` says:
-     * safe integers with `"number"`, integers of up to 64 bits with `"bigint"`, `"uuid"`, `"bytes"`, or tuples as with `["string", "number"]`.
+     * safe integers with `"number"`, integers from -2⁶³ to 2⁶⁴ - 1 with `"bigint"`, UUIDs as strings with `"uuid"`, a `Uint8Array` with `"bytes"`, or
+     * tuples with an array of these names. If you name the type of a tuple's values, name its parts too: `typed<Booking, ["string", "number"]>`.
+     *
+     * Without a `codec`, values are stored as JSON, and one that would not come back unchanged causes an error:
+     *
+     * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
+     *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
+     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`.
+     *
+     * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in
+     * exponent notation.
      * @param {string} name
-     * @param {TypedOptions<any> & { keys?: keyof import("./typed/keys.cjs").Keys | Parts }} [options]
+     * @param {TypedOptions<any> & { keys?: keyof import("./typed/keys.cjs").Keys | Parts }} options
      * @returns {TypedMap<any, any>}
      */
     typed<V = unknown>(name: string, options: TypedOptions<V> & {
@@ -520,9 +597,19 @@ declare class Client {
      */
     /**
      * Returns a map of the cluster with values of the type `V`. The default map has the name `""`. Its keys are strings, or what `keys` says:
-     * safe integers with `"number"`, integers of up to 64 bits with `"bigint"`, `"uuid"`, `"bytes"`, or tuples as with `["string", "number"]`.
+     * safe integers with `"number"`, integers from -2⁶³ to 2⁶⁴ - 1 with `"bigint"`, UUIDs as strings with `"uuid"`, a `Uint8Array` with `"bytes"`, or
+     * tuples with an array of these names. If you name the type of a tuple's values, name its parts too: `typed<Booking, ["string", "number"]>`.
+     *
+     * Without a `codec`, values are stored as JSON, and one that would not come back unchanged causes an error:
+     *
+     * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
+     *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
+     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`.
+     *
+     * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in
+     * exponent notation.
      * @param {string} name
-     * @param {TypedOptions<any> & { keys?: keyof import("./typed/keys.cjs").Keys | Parts }} [options]
+     * @param {TypedOptions<any> & { keys?: keyof import("./typed/keys.cjs").Keys | Parts }} options
      * @returns {TypedMap<any, any>}
      */
     typed<V = unknown, P extends Parts = Parts>(name: string, options: TypedOptions<V> & {
@@ -546,7 +633,7 @@ declare class Client {
     /** Sets a key and returns the revision of the write. @param {Data} key @param {Data} value @param {PutOptions} [options] */
     put(key: Data, value: Data, { ttlMs, ...options }?: PutOptions): Promise<bigint>;
     /**
-     * Sets several keys in one step.
+     * Sets several keys in one atomic step, and returns the revision. With `returnPrevious`, `previous` has the replaced entries.
      * @param {NewEntry[]} entries
      * @param {WriteManyOptions} [options]
      * @returns {Promise<{ revision: bigint, previous: (Entry | undefined)[] }>}
@@ -601,16 +688,13 @@ declare class Client {
      */
     compareAndSwap(key: Data, revision: bigint | number, value: Data, { ttlMs, ...options }?: PutOptions): Promise<bigint | undefined>;
     /**
-     * Runs a function that reads and writes keys and ranges of any typed maps through `tx`, and returns its result. This is strictly serializable, and
-     * applied once. The function runs again after a conflict. If it throws, nothing is written.
      * @template R
      * @overload
      * @param {(tx: import("./typed/tx.cjs").Transaction) => R} change
-     * @param {CallOptions} [options] The timeout covers the whole call.
+     * @param {CallOptions} [options]
      * @returns {Promise<Awaited<R>>}
      */
     /**
-     * Runs the operations `then` if all conditions hold, and otherwise the operations `otherwise`, in one step.
      * @overload
      * @param {Condition[]} conditions
      * @param {Operation[]} then
@@ -618,19 +702,29 @@ declare class Client {
      * @param {TransactOptions} [options]
      * @returns {Promise<TransactionResult>}
      */
-    /** @param {any[]} given @returns {Promise<unknown>} */
+    /**
+     * Runs a function as one transaction, or runs operations if conditions hold.
+     *
+     * The function reads and writes keys and ranges of typed maps through `tx`, and the call returns its result. This is strictly serializable,
+     * and applied once. After a conflict, the function runs again, even if it catches the error that ends its run. If it throws, nothing is
+     * written. The maps must come from this client, or from one that its `map` has returned.
+     *
+     * `timeoutMs` covers all runs, and the wait for other calls with the same keys. When it is over, the call rejects at once, and so does the
+     * function's next read. A commit that has started gets the whole timeout again.
+     *
+     * With conditions, the call runs the operations `then` if all of them hold, and else the operations `otherwise`, in one atomic step.
+     * @param {any[]} given
+     * @returns {Promise<unknown>}
+     */
     transact<R>(change: (tx: import("./typed/tx.cjs").Transaction) => R, options?: CallOptions): Promise<Awaited<R>>;
     /**
-     * Runs a function that reads and writes keys and ranges of any typed maps through `tx`, and returns its result. This is strictly serializable, and
-     * applied once. The function runs again after a conflict. If it throws, nothing is written.
      * @template R
      * @overload
      * @param {(tx: import("./typed/tx.cjs").Transaction) => R} change
-     * @param {CallOptions} [options] The timeout covers the whole call.
+     * @param {CallOptions} [options]
      * @returns {Promise<Awaited<R>>}
      */
     /**
-     * Runs the operations `then` if all conditions hold, and otherwise the operations `otherwise`, in one step.
      * @overload
      * @param {Condition[]} conditions
      * @param {Operation[]} then
@@ -638,7 +732,20 @@ declare class Client {
      * @param {TransactOptions} [options]
      * @returns {Promise<TransactionResult>}
      */
-    /** @param {any[]} given @returns {Promise<unknown>} */
+    /**
+     * Runs a function as one transaction, or runs operations if conditions hold.
+     *
+     * The function reads and writes keys and ranges of typed maps through `tx`, and the call returns its result. This is strictly serializable,
+     * and applied once. After a conflict, the function runs again, even if it catches the error that ends its run. If it throws, nothing is
+     * written. The maps must come from this client, or from one that its `map` has returned.
+     *
+     * `timeoutMs` covers all runs, and the wait for other calls with the same keys. When it is over, the call rejects at once, and so does the
+     * function's next read. A commit that has started gets the whole timeout again.
+     *
+     * With conditions, the call runs the operations `then` if all of them hold, and else the operations `otherwise`, in one atomic step.
+     * @param {any[]} given
+     * @returns {Promise<unknown>}
+     */
     transact(conditions: Condition[], then: Operation[], otherwise?: Operation[], options?: TransactOptions): Promise<TransactionResult>;
     /**
      * Returns the entries of a range, in key order and all at one revision: `for await (const entry of client.scan("user/"))`, or
@@ -650,7 +757,7 @@ declare class Client {
     /**
      * Returns the entries of a range, then every change to them, as they come: `for await (const { changes } of client.watch("user/"))`.
      *
-     * If its server fails, it goes on at another one. If none answers in time, also later on, the loop ends with `NotApplied`: to continue, loop
+     * If its server fails, it continues at another one. If none answers in time, also later on, the loop ends with `NotApplied`: to continue, loop
      * over the same watch again. It ends when the signal aborts, when the client is closed, and with `break`.
      * @param {Data | Range} [range] A prefix, or a range. Everything by default.
      * @param {WatchOptions} [options]
@@ -671,10 +778,10 @@ declare class Client {
      */
     lock(key: Data, options?: LockOptions): Promise<import("./lock.cjs").Lock>;
     /**
-     * Stands for election: waits until nobody leads under this key, and then leads until `release()`. The key holds the value meanwhile, so
+     * Elects a leader: waits until nobody leads under this key, and then leads until `release()`. The key holds the value meanwhile, so
      * that others can read or watch who leads.
      * @param {Data} key
-     * @param {Data} value such as the address of this program
+     * @param {Data} value What others read, such as the address of this program.
      * @param {Omit<LockOptions, "value">} [options]
      */
     lead(key: Data, value: Data, options?: Omit<LockOptions, "value">): Promise<import("./lock.cjs").Lock>;

@@ -73,12 +73,13 @@ export type EntryMessage = {
 /** @typedef {{ key: string, value?: string, revision: string, expiresAtMs?: string }} EntryMessage */
 /** A key with its value. */
 declare class Entry {
-    /** @type {Bytes} */
+    /** The key, as it is stored. @type {Bytes} */
     key: Bytes;
-    /** Empty in a scan with `keysOnly`. @type {Bytes} */
+    /** The value, as it is stored. Empty with `keysOnly`. @type {Bytes} */
     value: Bytes;
-    /** Revision of the write that set the value. */
+    /** The revision of the write that set the value. */
     revision: bigint;
+    /** When the key expires, by the cluster's clock, in milliseconds since 1970. Missing if it does not expire. @type {number | undefined} */
     expiresAtMs: number | undefined;
     /** @param {EntryMessage} message */
     constructor({ key, value, revision, expiresAtMs }: EntryMessage);
@@ -97,7 +98,13 @@ declare const entryIn: ({ entry }: {
     entry?: EntryMessage;
 }) => Entry | undefined;
 export type NewEntry = {
+    /**
+     * The key to set.
+     */
     key: Data;
+    /**
+     * Its new value.
+     */
     value: Data;
     /**
      * After how many milliseconds the key expires. Without it, the key does not expire.
@@ -124,20 +131,20 @@ export type Condition = {
  * A condition of a transaction, from `absent`, `present`, `hasRevision` or `hasValue`.
  * @typedef {{ key: string, exists?: boolean, revision?: string, value?: string }} Condition
  */
-/** Holds if the key does not exist. @param {Data} key @returns {Condition} */
+/** The condition that a key does not exist. @param {Data} key @returns {Condition} */
 declare function absent(key: Data): Condition;
-/** Holds if the key exists, with any value. @param {Data} key @returns {Condition} */
+/** The condition that a key exists, with any value. @param {Data} key @returns {Condition} */
 declare function present(key: Data): Condition;
-/** @deprecated The earlier name of `present`. @param {Data} key @returns {Condition} */
+/** The earlier name of `present`. @deprecated Use `present`. @param {Data} key @returns {Condition} */
 declare function exists(key: Data): Condition;
 /**
- * Holds if the key was last set at this revision. Revision 0: if the key does not exist.
+ * The condition that a key was last set at this revision. With 0, the key must not exist.
  * @param {Data} key
  * @param {bigint | number} revision
  * @returns {Condition}
  */
 declare function hasRevision(key: Data, revision: bigint | number): Condition;
-/** Holds if the key has this value. @param {Data} key @param {Data} value @returns {Condition} */
+/** The condition that a key has this value. @param {Data} key @param {Data} value @returns {Condition} */
 declare function hasValue(key: Data, value: Data): Condition;
 export type Operation = {
     put?: ReturnType<typeof putMessage>;
@@ -162,7 +169,7 @@ export type Operation = {
  * @property {{ key: string, amount: string }} [add]
  */
 /**
- * Sets a key. Without `ttlMs`, the key does not expire.
+ * The operation that sets a key. Without `ttlMs`, the key does not expire.
  * @param {Data} key
  * @param {Data} value
  * @param {{ ttlMs?: number }} [options]
@@ -172,7 +179,7 @@ declare function put(key: Data, value: Data, options?: {
     ttlMs?: number;
 }): Operation;
 /**
- * Lets a key expire `ttlMs` from now on. Without it, the key does not expire. Value and revision stay.
+ * The operation that lets a key expire `ttlMs` from now. Without it, the key does not expire. Value and revision stay.
  * @param {Data} key
  * @param {{ ttlMs?: number }} [options]
  * @returns {Operation}
@@ -181,21 +188,24 @@ declare function extend(key: Data, options?: {
     ttlMs?: number;
 }): Operation;
 /**
- * Adds to the whole number that a key holds, in decimal digits. A key that does not exist counts as 0. If the value is no number,
+ * The operation that adds to a whole number in decimal digits. A key that does not exist counts as 0. If the value is no number,
  * the transaction fails and changes nothing.
  * @param {Data} key
  * @param {bigint | number} amount
  * @returns {Operation}
  */
 declare function add(key: Data, amount: bigint | number): Operation;
-/** Deletes a key. @param {Data} key @returns {Operation} */
+/** The operation that deletes a key. @param {Data} key @returns {Operation} */
 declare function del(key: Data): Operation;
-/** Reads a key. @param {Data} key @returns {Operation} */
+/** The operation that reads a key. @param {Data} key @returns {Operation} */
 declare function get(key: Data): Operation;
 export type Range = {
+    /**
+     * The keys that begin with this.
+     */
     prefix?: Data;
     /**
-     * First key.
+     * The first key, inclusive.
      */
     start?: Data;
     /**
@@ -210,8 +220,8 @@ export type Range = {
 /**
  * The keys that have the prefix and lie between the bounds. What is left out does not limit them.
  * @typedef {object} Range
- * @property {Data} [prefix]
- * @property {Data} [start] First key.
+ * @property {Data} [prefix] The keys that begin with this.
+ * @property {Data} [start] The first key, inclusive.
  * @property {Data} [after] The keys after this one, to continue a scan.
  * @property {Data} [end] The keys before this one.
  */

@@ -4,7 +4,7 @@ export { readVariables };
  * Reads `ca.pem`, `NAME.pem` and `NAME.key` from a folder that `raftmap certs` has written. A client that gets these reads the files again
  * for each new connection.
  * @param {string} folder
- * @param {string} [name] whose certificate to use
+ * @param {string} [name] The name of the client certificate: `client` by default.
  * @returns {{ ca: Uint8Array, certificate: Uint8Array, key: Uint8Array }}
  */
 declare function readCertificates(folder: string, name?: string): {

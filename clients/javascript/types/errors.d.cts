@@ -25,7 +25,7 @@ export type Facts = {
  * @property {boolean} isFinal
  * @property {unknown} [cause]
  */
-/** A call that failed: `NotApplied` or `OutcomeUnknown`. */
+/** A call that failed: `NotApplied` or `OutcomeUnknown`. If a signal ended the call, `cause` is the signal's reason. */
 declare class RaftmapError extends Error {
     /** The name of the server's `Failure.Code`, such as `"NO_QUORUM"`. Empty if no server gave a reason. */
     code: string;
@@ -47,13 +47,13 @@ declare class RaftmapError extends Error {
 /** The write was not applied and will not be, so it can be repeated. Every failed read ends with this error. */
 declare class NotApplied extends RaftmapError {
 }
-/** Somebody else holds the lock. */
+/** The lock was not free within `waitMs`. */
 declare class NotFree extends NotApplied {
 }
 /** The write may have been applied, or may still be. A new call is a new write, so read before you repeat it. */
 declare class OutcomeUnknown extends RaftmapError {
 }
-/** A stored key or value is not of the type of its typed map. */
+/** A stored key or value is not of the type of its typed map. `set` and `delete` still work for a key with such a value. */
 declare class DecodeError extends Error {
     /** The name of the map. */
     map: string;

@@ -38,7 +38,7 @@ export type LockOptions = CallOptions & OwnLockOptions;
  */
 declare function take(calls: Requests, key: Data, options: LockOptions): Promise<Lock>;
 /**
- * A lock that this program holds. It is renewed until it is released or lost.
+ * A lock that this program holds. The client renews it three times within its `ttlMs`, until it is released or lost.
  *
  * It does not keep the process running. If that ends without a release, others can take the lock once it has expired.
  */
@@ -49,12 +49,12 @@ declare class Lock {
     /** The key that is the lock. */
     get key(): import("./data.cjs").Data;
     /**
-     * A number that rises with each holder. Send it with all that the lock protects, and refuse an older one there after a newer one: a
-     * program that stood still for a while does not know yet that it has lost the lock.
+     * The fencing token: a number that rises with each holder. Send it with each request to the system that the lock protects. That system
+     * should refuse an older token after a newer one, because a paused program may not know yet that it has lost the lock.
      */
     get token(): bigint;
     /**
-     * Aborts when the lock is lost, or may be: when it was not possible to renew it for two thirds of its time to live. Hand it on to the work
+     * Aborts when the lock is lost, or may be: when no renewal has succeeded for two thirds of its `ttlMs`. Pass it to the work
      * that needs the lock. A release does not abort it.
      * @returns {AbortSignal}
      */
@@ -62,42 +62,50 @@ declare class Lock {
     /** Whether the lock is lost, or may be. */
     get isLost(): boolean;
     /**
-     * Like `client.transact(function)`, but commits only while the lock is held. If it is lost, the call fails with `NotApplied`.
      * @template R
      * @overload
      * @param {(tx: import("./typed/tx.cjs").Transaction) => R} change
-     * @param {CallOptions} [options] The timeout covers the whole call.
+     * @param {CallOptions} [options]
      * @returns {Promise<Awaited<R>>}
      */
     /**
-     * Runs operations in one step if the lock is still held: `succeeded` says so.
      * @overload
      * @param {import("./data.cjs").Operation[]} then
      * @param {CallOptions} [options]
      * @returns {Promise<import("./client.cjs").TransactionResult>}
      */
-    /** @param {any[]} given @returns {Promise<unknown>} */
+    /**
+     * Runs a function like `client.transact`, or runs operations, but only while the lock is held.
+     *
+     * If the lock is lost, nothing is written. With a function, the call then fails with `NotApplied`. With operations, `succeeded` is `false`.
+     * @param {any[]} given
+     * @returns {Promise<unknown>}
+     */
     transact<R>(change: (tx: import("./typed/tx.cjs").Transaction) => R, options?: CallOptions): Promise<Awaited<R>>;
     /**
-     * Like `client.transact(function)`, but commits only while the lock is held. If it is lost, the call fails with `NotApplied`.
      * @template R
      * @overload
      * @param {(tx: import("./typed/tx.cjs").Transaction) => R} change
-     * @param {CallOptions} [options] The timeout covers the whole call.
+     * @param {CallOptions} [options]
      * @returns {Promise<Awaited<R>>}
      */
     /**
-     * Runs operations in one step if the lock is still held: `succeeded` says so.
      * @overload
      * @param {import("./data.cjs").Operation[]} then
      * @param {CallOptions} [options]
      * @returns {Promise<import("./client.cjs").TransactionResult>}
      */
-    /** @param {any[]} given @returns {Promise<unknown>} */
+    /**
+     * Runs a function like `client.transact`, or runs operations, but only while the lock is held.
+     *
+     * If the lock is lost, nothing is written. With a function, the call then fails with `NotApplied`. With operations, `succeeded` is `false`.
+     * @param {any[]} given
+     * @returns {Promise<unknown>}
+     */
     transact(then: import("./data.cjs").Operation[], options?: CallOptions): Promise<import("./client.cjs").TransactionResult>;
     /** Lets others have the lock at once, even if the signal has aborted. Does nothing if it is lost. @param {CallOptions} [options] */
     release(options?: CallOptions): Promise<void>;
-    /** For `JSON.stringify`. */
+    /** Returns the key, the token and `isLost` for `JSON.stringify`. */
     toJSON(): {
         token: string | number;
         isLost: boolean;

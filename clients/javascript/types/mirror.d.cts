@@ -3,7 +3,7 @@ export type Data = import("./data.cjs").Data;
 export type Entry = import("./data.cjs").Entry;
 export type Watching = import("./watching.cjs").Watching;
 /**
- * A copy of the entries under a prefix. It is kept up to date until `close()`, which a program needs to end by itself. To read from it takes no
+ * A copy of the entries under a prefix. It is kept up to date until `close()`. Until then, it keeps the process running. Reads use no
  * network.
  */
 declare class Mirror {
@@ -20,7 +20,7 @@ declare class Mirror {
     entries(): Entry[];
     /** The revision of the last change in this copy. */
     get revision(): bigint;
-    /** How long ago a server has confirmed that nothing is missing: a few seconds, while the servers can be reached. */
+    /** The time since a server last confirmed that the copy is complete: a few seconds, while the servers can be reached. */
     get ageMs(): number;
     /**
      * Waits until something has changed since the last call, and returns the revision; `undefined` once the mirror is closed.
@@ -29,6 +29,6 @@ declare class Mirror {
      * @returns {Promise<bigint | undefined>}
      */
     changed(): Promise<bigint | undefined>;
-    /** Ends the updates. */
+    /** Stops updating the copy. */
     close(): void;
 }

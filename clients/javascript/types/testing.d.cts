@@ -58,7 +58,7 @@ export type TestContext = {
  * may lead to a real cluster fail.
  *
  * The program is `RAFTMAP_BIN`, or else that of the package `raftmap-server`, or else `raftmap` on `PATH`.
- * @param {TestContext} [context]
+ * @param {TestContext} [context] The argument of a test function in node:test or Vitest. The server stops before hooks that you add later.
  * @returns {Promise<TestServer>}
  */
 declare function testServer(context?: TestContext): Promise<TestServer>;

@@ -4,13 +4,13 @@ import { Entry, rangeMessage } from "./data.cjs";
 export type ChangeKind = "put" | "extended" | "deleted" | "expired";
 /** A change of one key. */
 declare class Change {
-    /** @type {import("./data.cjs").Bytes} */
+    /** The key, as it is stored. @type {import("./data.cjs").Bytes} */
     key: import("./data.cjs").Bytes;
-    /** `put`, also for the entries that were there before; `extended`: it expires at another time; `deleted` or `expired`. */
+    /** `put` if the key was set, or existed when the watch began; `extended` if only its expiry has changed. */
     kind: ChangeKind;
-    /** The key as it is from then on. `undefined` if it is gone. */
+    /** The entry after the change; `undefined` if the key was deleted or has expired. */
     entry: Entry | undefined;
-    /** Revision of the change. */
+    /** The revision of the change. */
     revision: bigint;
     /** @param {ChangeKind} kind @param {Entry} entry @param {bigint} revision */
     constructor(kind: ChangeKind, entry: Entry, revision: bigint);
@@ -25,21 +25,20 @@ declare class Change {
 }
 export type Changes = {
     /**
-     * Whether these are all entries that there are: forget those of before. So it is at the beginning, and after a
-     * break that was longer than what the servers remember.
+     * Whether the batch has all entries, so that it replaces your copy. That holds for the first batch, and if the
+     * servers have discarded changes that the watch needs.
      */
     reset: boolean;
     /**
-     * In order.
+     * The changes, in order.
      */
     changes: Change[];
     /**
-     * Nothing is missing up to this revision. A later watch can go on `after` it.
+     * Nothing is missing up to this revision. Pass it as `after` to continue in another watch.
      */
     revision: bigint;
     /**
-     * The cluster's clock there, in milliseconds since 1970: entries that expire up to then are gone, also if no change has
-     * said so yet.
+     * The cluster's time, in milliseconds since 1970. Treat entries that expire by then as gone.
      */
     timeMs: number;
 };
@@ -62,12 +61,11 @@ export type Page = {
 /**
  * What changed since the last time.
  * @typedef {object} Changes
- * @property {boolean} reset Whether these are all entries that there are: forget those of before. So it is at the beginning, and after a
- *   break that was longer than what the servers remember.
- * @property {Change[]} changes In order.
- * @property {bigint} revision Nothing is missing up to this revision. A later watch can go on `after` it.
- * @property {number} timeMs The cluster's clock there, in milliseconds since 1970: entries that expire up to then are gone, also if no change has
- *   said so yet.
+ * @property {boolean} reset Whether the batch has all entries, so that it replaces your copy. That holds for the first batch, and if the
+ *   servers have discarded changes that the watch needs.
+ * @property {Change[]} changes The changes, in order.
+ * @property {bigint} revision Nothing is missing up to this revision. Pass it as `after` to continue in another watch.
+ * @property {number} timeMs The cluster's time, in milliseconds since 1970. Treat entries that expire by then as gone.
  */
 /**
  * `WatchResponse` in JSON. The entry of a key that is gone is the key alone.

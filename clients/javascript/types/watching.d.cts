@@ -36,16 +36,18 @@ declare class Watching implements AsyncGenerator<Changes, void, undefined> {
     });
     /** Nothing is missing up to this revision. It also rises while nothing changes. */
     get revision(): bigint;
-    /** `Changes.timeMs`. It also rises while nothing changes. */
+    /** The cluster's time, as in `Changes.timeMs`. It also rises while nothing changes. */
     get timeMs(): number;
     /** How long ago a server has confirmed that nothing is missing up to `revision`. */
     get ageMs(): number;
-    /** @returns {Promise<IteratorResult<Changes, void>>} */
+    /** Waits for the next batch of changes. @returns {Promise<IteratorResult<Changes, void>>} */
     next(): Promise<IteratorResult<Changes, void>>;
     /** Ends the watch, as `break` does. @returns {Promise<IteratorResult<Changes, void>>} */
     return(): Promise<IteratorResult<Changes, void>>;
-    /** @param {unknown} error @returns {Promise<IteratorResult<Changes, void>>} */
+    /** Ends the watch, and rejects with this error. @param {unknown} error @returns {Promise<IteratorResult<Changes, void>>} */
     throw(error: unknown): Promise<IteratorResult<Changes, void>>;
+    /** Continues after the last batch that the watch has returned. */
     [Symbol.asyncIterator](): this;
+    /** Ends the watch at the end of a block with `await using`. */
     [Symbol.asyncDispose](): Promise<void>;
 }

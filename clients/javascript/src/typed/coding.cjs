@@ -18,14 +18,16 @@ const { encodeRange, keyTypeOf, showKey } = require("./keys.cjs");
  * How values are stored, instead of JSON. Both functions throw for a value of another type.
  * @template V
  * @typedef {object} Codec
- * @property {(value: V) => string | Uint8Array} encode A string is stored as UTF-8.
- * @property {(stored: Bytes) => V} decode
+ * @property {(value: V) => string | Uint8Array} encode Returns what to store. A string is stored as UTF-8. It throws for a value of another type.
+ * @property {(stored: Bytes) => V} decode Returns the value of stored bytes. It throws for a value of another type.
  */
 
 /**
  * @template V
  * @typedef {object} TypedOptions
- * @property {(value: unknown) => V} [parse] Checks each value that is read or written. It returns the value, or throws. A write stores its result.
+ * @property {(value: unknown) => V} [parse] Checks each value that is read or written. It returns the value, or throws. A write stores its result,
+ *   so a field that it strips is not stored, and a default is. If that result cannot be stored, or would be read back as another value, the
+ *   write stores the value as you gave it. So convert values other than dates in a `codec`.
  * @property {Codec<V>} [codec] How values are stored: as JSON by default.
  */
 
@@ -33,7 +35,7 @@ const { encodeRange, keyTypeOf, showKey } = require("./keys.cjs");
  * The keys between some bounds. What is left out does not limit them.
  * @template K
  * @typedef {object} KeyRange
- * @property {K | FirstParts<K>} [start] The first key.
+ * @property {K | FirstParts<K>} [start] The first key, inclusive.
  * @property {K | FirstParts<K>} [after] The keys after this one.
  * @property {K | FirstParts<K>} [end] The keys before this one.
  * @property {K extends string ? string : K extends Uint8Array ? Uint8Array : FirstParts<K>} [prefix] The keys that begin with this.

@@ -51,6 +51,8 @@ const expiry = (ttlMs) => (ttlMs === Infinity ? undefined : ttlMs);
 /**
  * A map of the cluster with keys of the type `K` and values of the type `V`. It has the methods of `Map` as async calls, and keeps its keys
  * in order. A stored key or value of another type causes a `DecodeError`.
+ *
+ * An argument in the wrong place or of the wrong type causes a `TypeError`. The empty key cannot be set, and reads as absent.
  * @template K, V
  */
 class TypedMap {
@@ -76,7 +78,7 @@ class TypedMap {
     this.#coding = coding;
   }
 
-  /** For transactions. @template K, V @param {TypedMap<K, V>} map */
+  /** For transactions. @internal @template K, V @param {TypedMap<K, V>} map */
   static partsOf(map) {
     return { source: map.#source, coding: map.#coding };
   }
@@ -156,7 +158,7 @@ class TypedMap {
 
   /**
    * Sets several keys in one atomic step, like `set`.
-   * @param {Iterable<readonly [K, V]>} entries such as a `Map`, or the result of `Object.entries`
+   * @param {Iterable<readonly [K, V]>} entries A `Map` or other pairs, such as the result of `Object.entries`.
    * @param {PutOptions} [options]
    */
   async setMany(entries, options) {
@@ -263,7 +265,7 @@ class TypedMap {
     return options?.limit === 0 ? Scan.empty() : Scan.decoded(this.#client.scan(bounds, this.#reading(options ?? {})), decode);
   }
 
-  /** @returns {AsyncGenerator<[K, V], void, undefined>} */
+  /** Iterates over the keys with their values, like `entries`. @returns {AsyncGenerator<[K, V], void, undefined>} */
   [Symbol.asyncIterator]() {
     return this.entries()[Symbol.asyncIterator]();
   }
@@ -281,9 +283,13 @@ class TypedMap {
 
   /**
    * Replaces the value of a key with what a function makes of it, and returns the new value. This is atomic, and applied once. The key keeps
-   * the fields that the map's type does not know, and its expiry unless `ttlMs` is given.
+   * the fields that the map's type does not know, and its expiry unless `ttlMs` is given; `Infinity` removes it. If the client cannot keep such
+   * a field, the call fails with a `TypeError`.
+   *
+   * Concurrent updates of one key share a commit if they use the same client, and the timeout includes the wait for the others. Each function
+   * still runs with its caller's `AsyncLocalStorage`. If it throws, nothing is written, and the call rejects with that error.
    * @param {K} key
-   * @param {(value: V | undefined) => V} change It runs again after a conflict, and must not be async.
+   * @param {(value: V | undefined) => V} change It runs again after a conflict. It must not be async, or call `update` or `transact`.
    * @param {PutOptions} [options]
    * @returns {Promise<V>}
    */
@@ -314,9 +320,12 @@ class TypedMap {
   /**
    * Passes a `Map` with those of the keys that exist to a function, writes what the function has changed in it, and returns its result. This
    * is atomic, and applied once. If the function throws, nothing is written.
+   *
+   * Calls of one client queue for each key. This call counts as writing all its keys, so use `client.transact` if many calls only read a key.
    * @template R
    * @param {readonly K[]} keys
-   * @param {(values: Map<K, V>) => Synchronous<R>} change It runs again after a conflict, and must not be async.
+   * @param {(values: Map<K, V>) => Synchronous<R>} change It runs again after a conflict. It must not be async, call `update` or `transact`, or
+   *   set a key that is not in `keys`.
    * @param {PutOptions} [options] `ttlMs` is for each key that the function sets or changes. Without it, the keys keep their expiry.
    * @returns {Promise<R>}
    */

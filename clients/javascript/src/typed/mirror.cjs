@@ -5,7 +5,7 @@
 const { refuseMore } = require("../arguments.cjs");
 
 /**
- * A copy of a typed map in memory, which is kept up to date until `close()`. Reads use no network.
+ * A copy of a typed map in memory, which is kept up to date until `close()`. Until then, it keeps the process running. Reads use no network.
  *
  * Each read decodes its value anew: a change to the result does not change the copy, and a value of another type fails only its own reads.
  * @template K, V
@@ -45,7 +45,7 @@ class TypedMirror {
     return this.#mirror.entries().map((entry) => this.#coding.decodeEntry(entry));
   }
 
-  /** @returns {Iterator<[K, V]>} */
+  /** Iterates over the keys with their values, in order. @returns {Iterator<[K, V]>} */
   [Symbol.iterator]() {
     return this.entries().values();
   }
@@ -55,7 +55,7 @@ class TypedMirror {
     return this.#mirror.revision;
   }
 
-  /** How long ago a server has confirmed that nothing is missing: a few seconds, while the servers can be reached. */
+  /** The time since a server last confirmed that the copy is complete: a few seconds, while the servers can be reached. */
   get ageMs() {
     return this.#mirror.ageMs;
   }
@@ -70,7 +70,7 @@ class TypedMirror {
     return await this.#mirror.changed();
   }
 
-  /** Ends the updates. */
+  /** Stops updating the copy. */
   close() {
     refuseMore("close()", arguments, 0);
     this.#mirror.close();

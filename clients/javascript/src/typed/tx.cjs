@@ -19,6 +19,9 @@ const ORDER = ["limit", "reverse"];
 /**
  * Reads and writes keys and ranges of typed maps. Reads see one consistent state, and the transaction's own writes. Writes are sent together
  * after the function has returned.
+ *
+ * Await every call that returns a promise. If the function returns before such a call ends, as with `items.forEach(async ...)`, the transaction
+ * fails with a `TypeError` and writes nothing.
  */
 class Transaction {
   #attempt;
@@ -100,7 +103,8 @@ class Transaction {
 
   /**
    * Returns the keys with their values, in key order. Each value is as from `get`. The transaction commits only if no key has come, gone or
-   * changed in the part that it has read. `await` returns an array. `for await` loads a page at a time, and skips keys that its body inserts.
+   * changed in the part that it has read. `await` returns an array. `for await` loads a page at a time, and skips keys that its body inserts
+   * or deletes. The commit depends on each page that was loaded, so prefer `limit` to `break`.
    * @template K, V
    * @param {TypedMap<K, V>} map
    * @param {KeyRange<K> & Order} [options]
@@ -228,7 +232,7 @@ class Transaction {
 
   /**
    * Adds to a whole number without reading it, so other writers cause no conflict. An absent key counts as 0, and the expiry stays.
-   * The map's `parse` does not check the sum. If the key holds no whole number, the transaction fails.
+   * The map must have no `codec`, and its `parse` does not check the sum. If the key holds no whole number, the transaction fails.
    * @template K, V
    * @param {TypedMap<K, V>} map
    * @param {Given<K>} key

@@ -5,16 +5,44 @@
 const { DecodeError } = require("../errors.cjs");
 
 /**
- * A change of one key. If its key or value is of another type, `error` says so, and to read that property throws it.
+ * @template K
+ * @typedef {object} ChangedKey
+ * @property {K} key The key.
+ * @property {bigint} revision The revision of the change.
+ * @property {number} [expiresAtMs] When the key expires, by the cluster's clock, in milliseconds since 1970.
+ * @property {import("../errors.cjs").DecodeError} [error] Set if the key or value is of another type. Reading `key` or `value` then throws
+ *   it, so check `error` first to skip such a change and keep watching.
+ */
+
+/**
+ * @template V
+ * @typedef {object} NewValue
+ * @property {"put" | "extended"} kind `put` if the key was set, or existed when the watch began; `extended` if only its expiry has changed.
+ * @property {V} value The value after the change.
+ */
+
+/**
+ * @typedef {object} Removal
+ * @property {"deleted" | "expired"} kind The key is gone.
+ * @property {undefined} value A key that is gone has no value.
+ */
+
+/**
+ * A change of one key.
  * @template K, V
- * @typedef {{ key: K, revision: bigint, expiresAtMs?: number, error?: import("../errors.cjs").DecodeError }
- *   & ({ kind: "put" | "extended", value: V } | { kind: "deleted" | "expired", value: undefined })} TypedChange
+ * @typedef {ChangedKey<K> & (NewValue<V> | Removal)} TypedChange
+ */
+
+/**
+ * @template K, V
+ * @typedef {object} OwnTypedChanges
+ * @property {TypedChange<K, V>[]} changes The changes, in order.
  */
 
 /**
  * What changed since the last time.
  * @template K, V
- * @typedef {Omit<import("../watch.cjs").Changes, "changes"> & { changes: TypedChange<K, V>[] }} TypedChanges
+ * @typedef {Omit<import("../watch.cjs").Changes, "changes"> & OwnTypedChanges<K, V>} TypedChanges
  */
 
 /**
@@ -45,7 +73,7 @@ function decodeChange(coding, change) {
 
 /**
  * The changes of a typed map, for `for await`. If no server answers in time, the loop ends with `NotApplied`. Another loop over the same
- * watch continues where it was.
+ * watch continues where it was. A signal, or closing the client, ends the loop without an error.
  * @template K, V
  */
 class TypedWatch {
@@ -63,7 +91,7 @@ class TypedWatch {
     return this.#watching.revision;
   }
 
-  /** @returns {Promise<IteratorResult<TypedChanges<K, V>, void>>} */
+  /** Waits for the next batch of changes. @returns {Promise<IteratorResult<TypedChanges<K, V>, void>>} */
   async next() {
     const { value } = await this.#watching.next();
     if (!value) return { done: true, value: undefined };
@@ -76,6 +104,7 @@ class TypedWatch {
     return { done: true, value: undefined };
   }
 
+  /** Continues after the last batch that the watch has returned. */
   [Symbol.asyncIterator]() {
     return this;
   }

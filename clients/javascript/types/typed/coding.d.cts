@@ -6,14 +6,19 @@ export type Entry = import("../data.cjs").Entry;
 export type FirstParts<K> = import("./keys.cjs").FirstParts<K>;
 export type Codec<V> = {
     /**
-     * A string is stored as UTF-8.
+     * Returns what to store. A string is stored as UTF-8. It throws for a value of another type.
      */
     encode: (value: V) => string | Uint8Array;
+    /**
+     * Returns the value of stored bytes. It throws for a value of another type.
+     */
     decode: (stored: Bytes) => V;
 };
 export type TypedOptions<V> = {
     /**
-     * Checks each value that is read or written. It returns the value, or throws. A write stores its result.
+     * Checks each value that is read or written. It returns the value, or throws. A write stores its result,
+     * so a field that it strips is not stored, and a default is. If that result cannot be stored, or would be read back as another value, the
+     * write stores the value as you gave it. So convert values other than dates in a `codec`.
      */
     parse?: (value: unknown) => V;
     /**
@@ -23,7 +28,7 @@ export type TypedOptions<V> = {
 };
 export type KeyRange<K> = {
     /**
-     * The first key.
+     * The first key, inclusive.
      */
     start?: K | FirstParts<K>;
     /**

@@ -14,13 +14,15 @@ declare const BOUNDS: string[];
 /**
  * A map of the cluster with keys of the type `K` and values of the type `V`. It has the methods of `Map` as async calls, and keeps its keys
  * in order. A stored key or value of another type causes a `DecodeError`.
+ *
+ * An argument in the wrong place or of the wrong type causes a `TypeError`. The empty key cannot be set, and reads as absent.
  * @template K, V
  */
 declare class TypedMap<K, V> {
     #private;
     /** @param {import("./updates.cjs").Source} source @param {import("./coding.cjs").Coding<K, V>} coding */
     constructor(source: import("./updates.cjs").Source, coding: import("./coding.cjs").Coding<K, V>);
-    /** For transactions. @template K, V @param {TypedMap<K, V>} map */
+    /** For transactions. @internal @template K, V @param {TypedMap<K, V>} map */
     static partsOf<K, V>(map: TypedMap<K, V>): {
         source: import("./updates.cjs").Source;
         coding: import("./coding.cjs").Coding<K, V>;
@@ -56,7 +58,7 @@ declare class TypedMap<K, V> {
     set(key: K, value: V, options?: PutOptions): Promise<void>;
     /**
      * Sets several keys in one atomic step, like `set`.
-     * @param {Iterable<readonly [K, V]>} entries such as a `Map`, or the result of `Object.entries`
+     * @param {Iterable<readonly [K, V]>} entries A `Map` or other pairs, such as the result of `Object.entries`.
      * @param {PutOptions} [options]
      */
     setMany(entries: Iterable<readonly [K, V]>, options?: PutOptions): Promise<void>;
@@ -101,7 +103,7 @@ declare class TypedMap<K, V> {
     entries(options?: LoopOptions<K>): Scan<[K, V]>;
     /** Returns some keys with their values, like `entries`. @param {KeyRange<K>} range @param {RangeOptions} [options] @returns {Scan<[K, V]>} */
     range(range: KeyRange<K>, options?: RangeOptions): Scan<[K, V]>;
-    /** @returns {AsyncGenerator<[K, V], void, undefined>} */
+    /** Iterates over the keys with their values, like `entries`. @returns {AsyncGenerator<[K, V], void, undefined>} */
     [Symbol.asyncIterator](): AsyncGenerator<[K, V], void, undefined>;
     /**
      * Calls a function for each entry, in key order. If it returns a promise, the next entry waits for that.
@@ -111,9 +113,13 @@ declare class TypedMap<K, V> {
     forEach(visit: (value: V, key: K, map: TypedMap<K, V>) => unknown, options?: LoopOptions<K>): Promise<void>;
     /**
      * Replaces the value of a key with what a function makes of it, and returns the new value. This is atomic, and applied once. The key keeps
-     * the fields that the map's type does not know, and its expiry unless `ttlMs` is given.
+     * the fields that the map's type does not know, and its expiry unless `ttlMs` is given; `Infinity` removes it. If the client cannot keep such
+     * a field, the call fails with a `TypeError`.
+     *
+     * Concurrent updates of one key share a commit if they use the same client, and the timeout includes the wait for the others. Each function
+     * still runs with its caller's `AsyncLocalStorage`. If it throws, nothing is written, and the call rejects with that error.
      * @param {K} key
-     * @param {(value: V | undefined) => V} change It runs again after a conflict, and must not be async.
+     * @param {(value: V | undefined) => V} change It runs again after a conflict. It must not be async, or call `update` or `transact`.
      * @param {PutOptions} [options]
      * @returns {Promise<V>}
      */
@@ -121,9 +127,12 @@ declare class TypedMap<K, V> {
     /**
      * Passes a `Map` with those of the keys that exist to a function, writes what the function has changed in it, and returns its result. This
      * is atomic, and applied once. If the function throws, nothing is written.
+     *
+     * Calls of one client queue for each key. This call counts as writing all its keys, so use `client.transact` if many calls only read a key.
      * @template R
      * @param {readonly K[]} keys
-     * @param {(values: Map<K, V>) => Synchronous<R>} change It runs again after a conflict, and must not be async.
+     * @param {(values: Map<K, V>) => Synchronous<R>} change It runs again after a conflict. It must not be async, call `update` or `transact`, or
+     *   set a key that is not in `keys`.
      * @param {PutOptions} [options] `ttlMs` is for each key that the function sets or changes. Without it, the keys keep their expiry.
      * @returns {Promise<R>}
      */

@@ -1,6 +1,6 @@
 export { TypedMirror };
 /**
- * A copy of a typed map in memory, which is kept up to date until `close()`. Reads use no network.
+ * A copy of a typed map in memory, which is kept up to date until `close()`. Until then, it keeps the process running. Reads use no network.
  *
  * Each read decodes its value anew: a change to the result does not change the copy, and a value of another type fails only its own reads.
  * @template K, V
@@ -17,11 +17,11 @@ declare class TypedMirror<K, V> {
     keys(): K[];
     /** Returns the keys with their values, in order. @returns {[K, V][]} */
     entries(): [K, V][];
-    /** @returns {Iterator<[K, V]>} */
+    /** Iterates over the keys with their values, in order. @returns {Iterator<[K, V]>} */
     [Symbol.iterator](): Iterator<[K, V]>;
     /** The revision of the last change in this copy. */
     get revision(): bigint;
-    /** How long ago a server has confirmed that nothing is missing: a few seconds, while the servers can be reached. */
+    /** The time since a server last confirmed that the copy is complete: a few seconds, while the servers can be reached. */
     get ageMs(): number;
     /**
      * Waits until something has changed since the last call, and returns the revision; `undefined` once the mirror is closed.
@@ -29,6 +29,6 @@ declare class TypedMirror<K, V> {
      * If no server answers, it ends with `NotApplied`. The mirror keeps what it has, and continues when one does.
      */
     changed(): Promise<bigint | undefined>;
-    /** Ends the updates. */
+    /** Stops updating the copy. */
     close(): void;
 }

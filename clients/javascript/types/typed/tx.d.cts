@@ -10,6 +10,9 @@ export type Order = {
 /**
  * Reads and writes keys and ranges of typed maps. Reads see one consistent state, and the transaction's own writes. Writes are sent together
  * after the function has returned.
+ *
+ * Await every call that returns a promise. If the function returns before such a call ends, as with `items.forEach(async ...)`, the transaction
+ * fails with a `TypeError` and writes nothing.
  */
 declare class Transaction {
     #private;
@@ -57,7 +60,8 @@ declare class Transaction {
     values<K, V>(map: TypedMap<K, V>, options?: KeyRange<K> & Order): Scan<V>;
     /**
      * Returns the keys with their values, in key order. Each value is as from `get`. The transaction commits only if no key has come, gone or
-     * changed in the part that it has read. `await` returns an array. `for await` loads a page at a time, and skips keys that its body inserts.
+     * changed in the part that it has read. `await` returns an array. `for await` loads a page at a time, and skips keys that its body inserts
+     * or deletes. The commit depends on each page that was loaded, so prefer `limit` to `break`.
      * @template K, V
      * @param {TypedMap<K, V>} map
      * @param {KeyRange<K> & Order} [options]
@@ -139,7 +143,7 @@ declare class Transaction {
     deleteRange<K, V>(map: TypedMap<K, V>, range: KeyRange<K>, options?: Order): Promise<number>;
     /**
      * Adds to a whole number without reading it, so other writers cause no conflict. An absent key counts as 0, and the expiry stays.
-     * The map's `parse` does not check the sum. If the key holds no whole number, the transaction fails.
+     * The map must have no `codec`, and its `parse` does not check the sum. If the key holds no whole number, the transaction fails.
      * @template K, V
      * @param {TypedMap<K, V>} map
      * @param {Given<K>} key
