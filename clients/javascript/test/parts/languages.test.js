@@ -16,8 +16,8 @@ test("the calls have the same names as in Python", () => {
 });
 
 test("the page of each language has the same topics in the same order", () => {
-  const topics = ["Errors", "Retries", "Watches", "Locks and elections"];
-  for (const page of ["docs/clients.md", "docs/python.md", "docs/javascript.md"]) {
+  const topics = ["Typed maps", "Updates", "Transactions", "Expiry", "Errors", "Watches", "Locks and elections", "Calls on bytes", "Connections"];
+  for (const page of ["docs/python.md", "docs/javascript.md"]) {
     const headings = [...read(page).matchAll(/^#+ (.*)/gm)].map(([, heading]) => heading);
     assert.deepEqual(headings.filter((heading) => topics.includes(heading)), topics, page);
   }
