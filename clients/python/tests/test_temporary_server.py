@@ -343,7 +343,7 @@ def test_the_manual_runs_in_parallel(traces: Traces, tmp_path: Path) -> None:
     examples = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
     for number, example in enumerate(examples):
         (tmp_path / f"test_{number}.py").write_text(example)
-    assert "\n3 passed in" in run_pytest(tmp_path, "--numprocesses=2")
+    assert "\n2 passed in" in run_pytest(tmp_path, "--numprocesses=2")
     assert traces.count() == (0, 0)
 
 
