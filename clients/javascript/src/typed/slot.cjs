@@ -1,7 +1,7 @@
 // One key in one attempt of a transaction: its draft, and the objects that the function has read from it and set to it.
 //
-// The rules are in "What is stored" of docs/clients.md. The draft always has the bytes of the last set. Only the object that a read of the
-// key has returned can change them.
+// The rules are in "What is stored" of docs/client-reference.md. The draft always has the bytes of the last set. Only the object that
+// a read of the key has returned can change them.
 
 "use strict";
 

@@ -1,4 +1,4 @@
-"""The keys of one attempt, as its function sees them. The rules are in "What is stored" of docs/clients.md.
+"""The keys of one attempt, as its function sees them. The rules are in "What is stored" of docs/client-reference.md.
 
 `Slot.stored` always has the bytes of the last set. Only the object that a read of the key has returned can change them.
 
