@@ -86,6 +86,7 @@ pub(super) fn run(
 }
 
 /// The identity of the member whose files these are, if they hold everything that its cluster has acknowledged.
+/// Rarely, etcd 3.5 shuts down cleanly, but leaves files that look like those after a crash. They are refused, too.
 fn identity(wal: &Wal, contents: &Contents, is_forced: bool) -> io::Result<Identity> {
     let refuse =
         |reason: &str| Err(io::Error::other(format!("{reason}; nothing was changed; {BY_SNAPSHOT}")));

@@ -41,7 +41,8 @@ impl Target {
         }
     }
 
-    /// Whether it expects a zero before some sizes in a listpack.
+    /// Whether it expects a zero before some sizes in a listpack. That concerns a field or value of a stream with
+    /// exactly 16,378 or 2,097,146 bytes.
     pub(super) fn pads_sizes(self) -> bool {
         !matches!(self, Self::Redis8_8 | Self::Valkey9_1)
     }

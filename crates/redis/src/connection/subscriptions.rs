@@ -143,6 +143,8 @@ impl Connection<'_> {
 
     /// Whether a client in cluster mode uses this server as a replica. Most libraries send `READONLY` to all servers or
     /// to none. ioredis sends it only to replicas, and may never notice that one has become the primary.
+    ///
+    /// Such clients add up the numbers of all nodes, so a replica returns 0 for `NUMSUB`, `SHARDNUMSUB` and `NUMPAT`.
     fn is_to_replica(&self) -> bool {
         let cluster = &self.shared.server.cluster;
         self.has_sent_readonly

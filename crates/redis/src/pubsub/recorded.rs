@@ -2,6 +2,8 @@
 //!
 //! The [counts](super::counts) tell of a subscriber at once, but only while two servers have a link. So each server also
 //! records the databases of its subscribers. Then they miss no events of a server that only reaches the leader.
+//!
+//! A record outlasts its server: writes keep logging their events until its Redis port returns or it is removed.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};

@@ -12,6 +12,7 @@ const HELD_SECONDS: u64 = 24 * 3600;
 /// A lease with at least this time to live outlasts the last steps of a take-over.
 const LONG_SECONDS: u64 = 600;
 /// The time to live of a lease that has ended in etcd. It has no keys, so its expiry changes no revision.
+/// The exception is a key whose lease etcd does not know: it expires after this time.
 const ENDED_SECONDS: u64 = 1;
 
 /// The leases that were sent to the map, each with its granted time to live once that is known.
