@@ -43,6 +43,7 @@ services:
     user: "0:0"
     environment:
       # To replace a server that lost its volume, change its ID: see docs/containers.md.
+      # After `down --volumes`, a new cluster also starts with the IDs in deploy/.env.
       RAFTMAP_IDS: ${RAFTMAP_IDS:-1 2 3}
       # If it is empty, the previous password stays. The first one is then random.
       RAFTMAP_REDIS_PASSWORD: ${RAFTMAP_REDIS_PASSWORD:-}

@@ -1,4 +1,4 @@
-"""Takes a large map through its life, on servers on this machine, and prints the table of docs/planning.md.
+"""Takes a large map through its life, on servers on this machine, and prints a table of its steps.
 
 Each server and each command has a memory limit, which needs root or a delegated control group. In each step:
 the data must stay right, no process may be killed for memory, and progress must show at least every 5 s.

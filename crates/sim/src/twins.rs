@@ -97,7 +97,7 @@ impl World {
         } else if let Some(other) = asked.iter().find(reaches) {
             return broken!("server {other} admits a twin of server {id}, although it reaches the original");
         } else {
-            // As docs/guarantees.md says, this looks like a move.
+            // This looks like a move (docs/limits.md, "Copies that are not recognized").
             self.count_repair("twins left out because nobody reaches their original");
         }
         Ok(())

@@ -1,5 +1,5 @@
 //! Scrubs the log: re-reads it from disk in the background, at a limited rate, to find corruption before the data is
-//! needed.
+//! needed. The file `hard-state` is not scrubbed: it is verified only at the start.
 
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};

@@ -80,7 +80,7 @@ impl FaultGenerator<'_> {
     }
 
     /// Draws twins, or else moves of the whole cluster. With both, a majority could be on copies of different ages,
-    /// which can lose the last writes (docs/guarantees.md).
+    /// which can lose the last writes (docs/limits.md, "Copies that are not recognized").
     pub(super) fn twins(&mut self, until: Time) -> Vec<Planned> {
         let (moves, count) = (self.rng.u32(..4) == 0, self.rng.u32(1..=6));
         let planned = |_| {

@@ -114,6 +114,7 @@ async fn put_permanent(client: &Client, lines: &[Line]) -> Result<Option<Witness
 }
 
 /// Writes a line that expires, has elements or is large. Returns `false` if it has already expired.
+/// The expiry time is sent as a TTL, so the stored one can be off by the duration of the request.
 async fn put_alone(
     client: &Client,
     features: Features,
