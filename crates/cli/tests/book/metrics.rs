@@ -6,8 +6,8 @@ use crate::generated::{check, escaped};
 
 #[test]
 fn the_page_of_metrics_matches_the_program() {
-    let mut metrics = [&METRICS, MORE_METRICS].concat();
-    metrics.sort_by_key(|metric| metric.name);
+    // Not sorted, because some descriptions refer to the one before.
+    let metrics = [&METRICS, MORE_METRICS].concat();
     let mut text = "\n| Metric | Meaning |\n|---|---|\n".to_owned();
     for Metric { name, kind, labels, help } in metrics {
         let kind = format!("{kind:?}").to_lowercase();
