@@ -38,10 +38,7 @@ def transcript(headings: list[str]) -> tuple[str, list[str]]:
     output: list[str] = []
     for heading in headings:
         for line in "".join(blocks(sections[heading], "console")).splitlines():
-            if line.startswith("$ "):
-                # The output of `raftmap get` does not end with a line break.
-                commands += ["echo", line[2:]]
-            elif line.startswith("> "):
+            if line.startswith(("$ ", "> ")):
                 commands.append(line[2:])
             elif line != "...":
                 output.append(line)
