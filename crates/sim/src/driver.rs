@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftmap_raft::live::Body;
 use raftmap_raft::{AppendResult, Ctx, Event as RaftEvent, LogIndex, NodeId, Term, VoteRequest};
 use raftmap_replica::live::PeerMessage;
-use raftmap_replica::{Effect, Event, Notice, Now, Unfit, Unready};
+use raftmap_replica::{Effect, Event, Failure, Notice, Now, Reason, Unfit, Unready};
 use raftmap_state::Answer;
 
 use crate::clients::Reply;
@@ -180,7 +180,9 @@ impl World {
             }
             Effect::Answer { ctx, result } => {
                 self.finish_request(id, ctx)?;
-                if result.is_ok() && self.budget.is_state_wrong(id) {
+                // A refusal is a result of the state, too: an addition fails on a value that is wrongly no number.
+                let is_from_state = matches!(result, Ok(_) | Err(Failure { reason: Reason::Refused(_), .. }));
+                if is_from_state && self.budget.is_state_wrong(id) {
                     self.reply_to_client(id, ctx, Reply::Broken);
                     return Ok(());
                 }
