@@ -63,7 +63,7 @@ impl Backup {
             let client = self.connect.cluster_client().await?;
             let mut attempt = 1;
             loop {
-                match attempt_backup(&client, &mut out).await {
+                match attempt_backup(&client, self.connect.insecure, &mut out).await {
                     Err(Stop::Retry(reason)) if attempt < ATTEMPTS_MAX && out.restart()? => {
                         attempt += 1;
                         note!("raftmap: {reason}; starting again");
@@ -125,9 +125,10 @@ impl<E: Into<Failure>> From<E> for Stop {
     }
 }
 
-async fn attempt_backup(client: &Client, out: &mut Sink) -> Result<BackupSummary, Stop> {
+async fn attempt_backup(client: &Client, is_insecure: bool, out: &mut Sink) -> Result<BackupSummary, Stop> {
     // Until a server has started the backup, the client itself retries.
-    let mut backup = client.backup().await.map_err(|error| Stop::Failed(backup_failed(error)))?;
+    let mut backup =
+        client.backup().await.map_err(|error| Stop::Failed(backup_failed(error, is_insecure)))?;
     let bar = progress_bar(backup.bytes_expected(), "received");
     let mut reader = BackupReader::new(Discarded);
     let interrupted =
@@ -148,13 +149,16 @@ async fn attempt_backup(client: &Client, out: &mut Sink) -> Result<BackupSummary
     }
 }
 
-fn backup_failed(error: Error) -> Failure {
+fn backup_failed(error: Error, is_insecure: bool) -> Failure {
     let cause = error.cause();
     let message = format!("cannot back up: {cause}");
     match cause.code {
+        Some(Code::DENIED) if is_insecure => {
+            Failure::Failed(format!("{message}\nLet the servers write backups with --backup-dir."))
+        }
         Some(Code::DENIED) => Failure::Failed(format!(
-            "{message}\nIf the servers request certificates, use an operator's, with --as or RAFTMAP_AS. Otherwise, let them \
-             write backups with --backup-dir. Servers with TLS also accept the token of an admin from --users."
+            "{message}\nUse an operator certificate, with --as or RAFTMAP_AS. Servers that request no certificates accept the \
+             token of an admin from --users, and can write backups themselves with --backup-dir."
         )),
         _ if exit::is_unanswered(cause) => Failure::Unanswered { message, maybe_applied: false },
         _ => Failure::Failed(message),

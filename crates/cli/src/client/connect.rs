@@ -75,7 +75,7 @@ pub(crate) struct ConnectArgs {
 
     /// Connect without TLS, to servers started with --insecure
     #[arg(long, env = "RAFTMAP_INSECURE", value_parser = BoolishValueParser::new())]
-    insecure: bool,
+    pub(crate) insecure: bool,
 
     // clap does not read RAFTMAP_MAP, because cluster-wide commands ignore the variable but reject the option.
     /// Map to use instead of the default one [env: RAFTMAP_MAP]
