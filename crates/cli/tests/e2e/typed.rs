@@ -8,12 +8,16 @@ use futures::future::join_all;
 use raftmap::local_cluster::CLIENT;
 use raftmap_client::typed::Transaction;
 use raftmap_client::{Client, Code, Map, MapError};
+use tokio::sync::Mutex;
 
 use crate::support::{TEST_TIMEOUT, World, until};
 
 const CALLERS: usize = 64;
 const PURSES: usize = 8;
 const KILLS: u64 = 2;
+
+/// Each test of so many callers can keep two cores busy, so several at once would starve each other's callers.
+static CROWD: Mutex<()> = Mutex::const_new(());
 
 async fn client(world: &World, timeout: Duration) -> Client {
     let builder = Client::builder(world.endpoints(), world.tls(CLIENT).unwrap()).timeout(timeout);
@@ -38,6 +42,7 @@ async fn kill_leaders(world: &mut World, rounds: &[AtomicU64; CALLERS], is_over:
 
 /// Each caller counts and moves amounts until the test ends. Every one of them must succeed between any two kills.
 async fn sums_are_exact_and_nobody_starves(clients: usize) {
+    let _crowd = CROWD.lock().await;
     let mut world = World::start_for_failover(&[]).await;
     let clients = join_all((0..clients).map(|_| client(&world, TEST_TIMEOUT))).await;
     let maps: Vec<Map<usize, i64>> = clients.iter().map(|client| client.typed("")).collect();
@@ -98,6 +103,7 @@ async fn an_update_with_an_unknown_outcome_is_not_repeated() {
 /// Each caller orders one of two items until the test ends. Every one of them must succeed between any two kills.
 async fn stock_plus_orders_is_exact_and_nobody_starves(clients: usize) {
     const STOCK: u64 = 1_000_000;
+    let _crowd = CROWD.lock().await;
     let mut world = World::start_for_failover(&[]).await;
     let clients = join_all((0..clients).map(|_| client(&world, TEST_TIMEOUT))).await;
     let maps_of = |client: &Client| -> (Map<usize, usize>, Map<usize, u64>, Map<String, usize>) {
@@ -147,6 +153,7 @@ async fn callers_with_clients_of_their_own_order_exactly() {
 /// All callers want hours that overlap with those of others, day after day. Each must get an answer between any two kills.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_two_bookings_overlap_and_nobody_starves() {
+    let _crowd = CROWD.lock().await;
     let mut world = World::start_for_failover(&[]).await;
     let clients = join_all((0..8).map(|_| client(&world, TEST_TIMEOUT))).await;
     let bookings_of = |client: &Client| client.typed::<(u64, usize), usize>("bookings");
