@@ -123,7 +123,8 @@ impl Restore {
         if lost_generation.is_some_and(|lost| lost <= generation_of(revision)) {
             note!(
                 "warning: --after changed nothing, since no restore lies between the backup and that revision. If the lost \
-                 cluster was restored after this backup, restore again with the revision of one of its last writes"
+                 cluster was restored after this backup, delete {} and restore again with the revision of one of its last writes",
+                data.display()
             );
         }
         if as_json {
@@ -144,7 +145,7 @@ impl Restore {
         output::line(&format!("restored revision {revision} with {keys}, {}", describe(&header)))?;
         output::line(&format!("new revisions are higher than {start_revision} (generation {generation})"))?;
         output::line(&format!(
-            "if the new cluster is lost before its first backup, restore with --after {start_revision}"
+            "if you ever restore this backup again, or another one of the old cluster, add --after {start_revision}"
         ))?;
         output::line(&format!(
             "checksum of the initial members and the backup: {:032x} (must be the same on all servers)",

@@ -81,7 +81,7 @@ fn a_restored_cluster_continues_the_revisions() {
     run(&mut other_cluster).failure(1);
 
     // The restored cluster is lost, too.
-    let hint = printed.lines().find_map(|line| line.split_once("restore with --after ")).unwrap().1;
+    let hint = printed.lines().find_map(|line| line.split_once(", add --after ")).unwrap().1;
     let again = |file: &Path, after: &str| {
         let folder = tempfile::tempdir().unwrap();
         restore(file, &new_cluster(folder.path()), "third", &["--json", "--after", after])
