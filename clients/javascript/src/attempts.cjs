@@ -183,7 +183,8 @@ class Attempts {
    */
   record(failed, now, chance) {
     const { next, server, maybeApplied, isTimeout, code } = failed.facts;
-    if (code === "DEADLINE") this.#tooSlow += 1;
+    // A write that was held starts at the end of the queue again.
+    if (code === "DEADLINE" || wasHeld(failed.facts)) this.#tooSlow += 1;
     if (server) this.#sent += 1;
     this.#maybeApplied ||= this.#isWrite && maybeApplied;
     // What a server said, or why none was reached, tells more than that time ran out.

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 
 import pytest
-from fakes import WORK, FakeIo, FakeServer, core, members
+from fakes import WORK, FakeIo, FakeServer, core, failure, members
 
 from raftmap import _calls as calls
 from raftmap._blocking import run
@@ -25,6 +25,12 @@ def test_attempts_get_longer_while_servers_run_out_of_time() -> None:
     server = FakeServer(Members=known, Put={"revision": "5", WORK: 2.5})
     assert run(core(FakeIo({"a:1": server, "b:1": server, "c:1": server}), "a:1").call(PUT, 10)) == 5
     assert len(server.requests_of("Put")) == 2
+
+
+def test_a_write_that_was_held_for_a_turn_gets_more_time() -> None:
+    responses = iter([failure("OVERLOADED", field="turn"), {"revision": "5", WORK: 2.5}])
+    server = FakeServer(Members=members(1, 1, "a:1", "b:1", "c:1", leader="a:1"), Put=lambda _: next(responses))
+    assert run(core(FakeIo({"a:1": server, "b:1": server, "c:1": server}), "a:1").call(PUT, 10)) == 5
 
 
 def test_a_dead_connection_to_the_only_server_is_replaced_after_two_seconds() -> None:

@@ -40,7 +40,7 @@ pub(crate) struct Failed {
     pub(crate) leader: Option<String>,
     /// The pause that the server requests.
     pub(crate) retry_after: Duration,
-    /// Whether the next attempt gets more time, because the server is slow or the response may be large.
+    /// Whether the next attempt gets more time: the server is slow, its queue of turns is long, or the response may be large.
     pub(crate) needs_more_time: bool,
     /// Whether a certificate has expired, or is not valid yet.
     pub(crate) has_invalid_dates: bool,
@@ -114,7 +114,7 @@ impl Failed {
     pub(crate) fn refused(server: &str, failure: Failure) -> Self {
         let code = failure.code.as_known();
         let unknown = failure.outcome != EnumValue::from(Outcome::NOT_APPLIED);
-        Self {
+        let mut failed = Self {
             // A server that does not know the session has not applied this attempt. Only earlier attempts may have been
             // applied.
             maybe_applied: unknown && code != Some(Code::SESSION_UNKNOWN),
@@ -132,7 +132,10 @@ impl Failed {
             retry_after: Duration::from_millis(failure.retry_after_ms.into()).min(RETRY_AFTER_MAX),
             has_invalid_dates: false,
             needs_more_time: code == Some(Code::DEADLINE),
-        }
+        };
+        // The next attempt starts at the end of the queue.
+        failed.needs_more_time |= failed.was_held();
+        failed
     }
 
     /// Whether a write has waited at the leader for the turn of a transaction, and could not wait any longer.

@@ -96,3 +96,12 @@ test("attempts get longer while servers run out of time", () => {
   assert.deepEqual(["", "DEADLINE", "NO_LEADER", "DEADLINE", "DEADLINE"].map(after), [2000, 4000, 4000, 8000, 10_000]);
   assert.equal(attempts.attemptTimeoutMs(0, 0, 500, true), 2500, "a request that waits at its server keeps its time");
 });
+
+test("a write that was held for a turn gets more time", () => {
+  const attempts = call();
+  const after = (field) => {
+    attempts.record(refused("OVERLOADED", { field }), 0, 0);
+    return attempts.attemptTimeoutMs(0);
+  };
+  assert.deepEqual(["", "turn", "turn"].map(after), [2000, 4000, 8000]);
+});

@@ -107,7 +107,8 @@ class History:
     def record(self, failed: Failed, servers: Collection[str] = ()) -> Next:
         """Takes in a failed attempt. `servers` are all that could be asked."""
         self._attempts += 1
-        if failed.code == "DEADLINE":
+        # A write that was held starts at the end of the queue again.
+        if failed.code == "DEADLINE" or failed.was_held:
             self.time_factor = min(2 * self.time_factor, TIME_FACTOR_MAX)
         self.maybe_applied |= failed.maybe_applied and self.is_write
         if not failed.code:

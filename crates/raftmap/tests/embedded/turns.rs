@@ -237,3 +237,31 @@ async fn an_error_about_conflicts_names_only_the_key_that_has_changed() {
     let error = payment.await.unwrap_err().to_string();
     assert!(error.contains(r#"changed "wallet""#) && !error.contains("price"), "{error}");
 }
+
+/// A write that is refused goes to the end of the queue again.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_write_passes_a_queue_of_turns_that_is_longer_than_an_attempt() {
+    const CALLERS: u32 = 10;
+    let (_folder, _node, address) = node().await;
+    let taken = AtomicU32::new(0);
+    let take_turns = async |caller: u32| {
+        let mut connection = Connection::to(&address).await;
+        for turn in (caller..).step_by(CALLERS as usize) {
+            let take = json!({"turn": turn, "maps": [{"read": [A], "written": [A]}]});
+            connection.call("Turns/Take", take).await;
+            taken.fetch_add(1, Ordering::Relaxed);
+            tokio::time::sleep(Duration::from_millis(150)).await;
+            connection.call("Transactions/Commit", json!({"turn": turn})).await;
+        }
+    };
+    let write = async {
+        let builder = Client::builder([&address], raftmap::client::Security::Insecure);
+        let client = builder.attempt_timeout(Duration::from_secs(1)).connect().await.unwrap();
+        until("a queue", async || (taken.load(Ordering::Relaxed) > 2).then_some(())).await;
+        client.put("a", "new").timeout(Duration::from_mins(1)).await.unwrap();
+    };
+    tokio::select! {
+        _ = futures::future::join_all((1..=CALLERS).map(take_turns)) => unreachable!(),
+        () = write => {}
+    }
+}
