@@ -1,7 +1,7 @@
 //! Waits for file descriptors. A file that could not be opened for lack of one has changed nothing, so the attempt can
 //! be repeated.
 //!
-//! Only a thread that has [`Patience`] waits. On others, such as those that serve clients, [`retry`] fails at once.
+//! Only a thread in a [`RetryScope`] waits. On others, such as those that serve clients, [`retry`] fails at once.
 
 use std::cell::RefCell;
 use std::io;
@@ -16,7 +16,7 @@ const PAUSE: Duration = Duration::from_millis(20);
 const QUIET_TIME: Duration = Duration::from_secs(60);
 
 thread_local! {
-    static PATIENCE: RefCell<Option<Patience>> = const { RefCell::new(None) };
+    static SCOPE: RefCell<Option<RetryScope>> = const { RefCell::new(None) };
 }
 
 /// Whether the process or the system has reached its limit of open files.
@@ -30,21 +30,21 @@ pub fn is_lack(error: &io::Error) -> bool {
 
 /// Lets threads wait for descriptors, until a shutdown ends it. Clones share their state.
 #[derive(Clone, Debug, Default)]
-pub struct Patience {
+pub struct RetryScope {
     has_ended: Arc<AtomicBool>,
 }
 
-impl Patience {
+impl RetryScope {
     /// Runs `work`, in which [`retry`] waits.
     pub fn during<T>(&self, work: impl FnOnce() -> T) -> T {
         /// Also after a panic, since the thread may belong to a pool.
-        struct Restore(Option<Patience>);
+        struct Restore(Option<RetryScope>);
         impl Drop for Restore {
             fn drop(&mut self) {
-                PATIENCE.set(self.0.take());
+                SCOPE.set(self.0.take());
             }
         }
-        let _restore = Restore(PATIENCE.replace(Some(self.clone())));
+        let _restore = Restore(SCOPE.replace(Some(self.clone())));
         work()
     }
 
@@ -59,7 +59,7 @@ impl Patience {
     }
 }
 
-/// Repeats `open` while it lacks a descriptor, and this thread has [`Patience`].
+/// Repeats `open` while it lacks a descriptor, and this thread is in a [`RetryScope`].
 ///
 /// # Errors
 /// The last error of `open`.
@@ -80,10 +80,10 @@ pub fn retry_if<T, E>(is_lack: impl Fn(&E) -> bool, mut open: impl FnMut() -> Re
     }
 }
 
-/// Pauses after a lack, if this thread has patience. Returns whether to try again.
+/// Pauses after a lack, if this thread is in a scope. Returns whether to try again.
 pub fn pause() -> bool {
     static LAST_PAUSE: Mutex<Option<Instant>> = Mutex::new(None);
-    if PATIENCE.with_borrow(|patience| patience.as_ref().is_none_or(Patience::has_ended)) {
+    if SCOPE.with_borrow(|retry_scope| retry_scope.as_ref().is_none_or(RetryScope::has_ended)) {
         return false;
     }
     let last = LAST_PAUSE.lock().unwrap_or_else(PoisonError::into_inner).replace(Instant::now());
@@ -109,21 +109,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_lack_is_retried_and_only_with_patience() {
-        let patience = Patience::default();
+    fn only_a_lack_is_retried_and_only_in_a_scope() {
+        let retry_scope = RetryScope::default();
         let attempts = |errno: Errno| {
             let mut count = 0;
             let failed = retry(|| {
                 count += 1;
                 if count == 3 {
-                    patience.end();
+                    retry_scope.end();
                 }
                 Err::<(), _>(errno.into())
             });
             failed.map_err(|_| count).unwrap_err()
         };
-        assert_eq!(patience.during(|| attempts(Errno::IO)), 1);
+        assert_eq!(retry_scope.during(|| attempts(Errno::IO)), 1);
         assert_eq!(attempts(Errno::MFILE), 1);
-        assert_eq!(patience.during(|| attempts(Errno::NFILE)), 3);
+        assert_eq!(retry_scope.during(|| attempts(Errno::NFILE)), 3);
     }
 }

@@ -7,7 +7,7 @@ use crate::common::{
 };
 use raftmap_log::mem_disk::Fault;
 use raftmap_log::{LogError, MemDisk, MemDiskOptions, Repair};
-use raftmap_os::descriptors::{Patience, is_lack};
+use raftmap_os::descriptors::{RetryScope, is_lack};
 use raftmap_raft::{LogIndex, Write};
 
 /// An append takes one write and one sync, a new hard state two of each, and an idle node none.
@@ -110,16 +110,16 @@ fn after_a_failed_sync_nothing_is_written_any_more() {
 }
 
 #[test]
-fn the_log_waits_for_descriptors_until_its_patience_ends() {
-    let (disk, patience) = (mem_disk(0), Patience::default());
+fn the_log_waits_for_descriptors_until_its_scope_ends() {
+    let (disk, retry_scope) = (mem_disk(0), RetryScope::default());
     let mut log = new_log(&disk);
     log.write(&[term(1, 1)]).unwrap();
     let mut write = |index| {
         disk.refuse_opens(2);
-        patience.during(|| log.write(&[append(index + 1, vec![large(index, 1, 18_000)])]))
+        retry_scope.during(|| log.write(&[append(index + 1, vec![large(index, 1, 18_000)])]))
     };
     (1..=4).for_each(|index| _ = write(index).unwrap());
-    patience.end();
+    retry_scope.end();
     let (index, error) = (5..10).find_map(|index| Some((index, write(index).err()?))).unwrap();
     assert!(matches!(&error, LogError::Io { source, .. } if is_lack(source)), "{error}");
     disk.refuse_opens(0);

@@ -302,8 +302,8 @@ impl CopyGuard {
         &self,
         work: impl FnOnce(&Origin) -> T + Send + 'static,
     ) -> Option<T> {
-        let (origin, patience) = (self.origin.clone(), self.failstop.patience.clone());
-        spawn_blocking(move || patience.during(|| work(&origin))).await.ok()
+        let (origin, retry_scope) = (self.origin.clone(), self.failstop.retry_scope.clone());
+        spawn_blocking(move || retry_scope.during(|| work(&origin))).await.ok()
     }
 }
 

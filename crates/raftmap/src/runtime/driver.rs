@@ -107,8 +107,8 @@ pub(crate) struct Driver {
 impl Drop for Driver {
     /// A shutdown waits for the other threads, so they must not wait for file descriptors any longer.
     fn drop(&mut self) {
-        self.handles.failstop.patience.end();
-        self.handles.state.get().engine.end_patience();
+        self.handles.failstop.retry_scope.end();
+        self.handles.state.get().engine.stop_retrying();
     }
 }
 

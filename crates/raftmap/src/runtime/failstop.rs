@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use raftmap_client::with_causes;
 use raftmap_log::LogError;
-use raftmap_os::descriptors::{Patience, is_lack};
+use raftmap_os::descriptors::{RetryScope, is_lack};
 use raftmap_raft::NodeId;
 use raftmap_replica::StopKind;
 use raftmap_state::StateError;
@@ -160,7 +160,7 @@ pub(crate) struct Failstop {
     states: StateDirs,
     threads: TaskTracker,
     /// Lets the node's threads wait for file descriptors, as long as its replica runs.
-    pub(crate) patience: Patience,
+    pub(crate) retry_scope: RetryScope,
 }
 
 impl Failstop {
@@ -169,7 +169,7 @@ impl Failstop {
             reason: Arc::new(watch::Sender::new(None)),
             states,
             threads: TaskTracker::new(),
-            patience: Patience::default(),
+            retry_scope: RetryScope::default(),
         }
     }
 
@@ -268,9 +268,9 @@ impl Failstop {
         let (failstop, running) = (self.clone(), self.threads.token());
         let guarded = move || {
             let _running = running;
-            let body = || failstop.patience.during(body);
+            let body = || failstop.retry_scope.during(body);
             match ended(name, catch_unwind(AssertUnwindSafe(body))) {
-                Err(error) if failstop.patience.has_ended() && error.lacks_descriptors() => {
+                Err(error) if failstop.retry_scope.has_ended() && error.lacks_descriptors() => {
                     tracing::warn!(%error, "stopping with unfinished work; no acknowledged write is lost");
                 }
                 Err(error) => failstop.fail(error),

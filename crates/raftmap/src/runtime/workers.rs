@@ -513,8 +513,8 @@ impl StateKeeper {
         let reader = machine.reader().with_value_limit(self.slot.get().reader.value_limit());
         let before = self.slot.replace(handle(reader, engine));
         // A driver that has stopped has told only the previous engine.
-        if self.failstop.patience.has_ended() {
-            self.slot.get().engine.end_patience();
+        if self.failstop.retry_scope.has_ended() {
+            self.slot.get().engine.stop_retrying();
         }
         Ok((before, std::mem::replace(&mut self.current, state), self.worker.install(machine)?))
     }

@@ -92,7 +92,7 @@ impl DiskEngine {
         let writer = Mutex::new(Writer { layer_full_at, added_bytes: 0 });
         let core =
             Arc::new(Core { flusher, tables, recent, writer, room_bytes: layer_full_at.into(), cache_bytes });
-        let cleaner = CleanerThread::start(Arc::clone(&core), core.flusher.patience.clone())?;
+        let cleaner = CleanerThread::start(Arc::clone(&core), core.flusher.retry_scope.clone())?;
         Ok(Self { cleaner: Arc::new(cleaner), core })
     }
 
@@ -181,8 +181,8 @@ impl DiskEngine {
 
     /// Prepares a shutdown: from now on, the engine fails instead of waiting for file descriptors.
     #[doc(hidden)]
-    pub fn end_patience(&self) {
-        self.core.flusher.patience.end();
+    pub fn stop_retrying(&self) {
+        self.core.flusher.retry_scope.end();
     }
 
     pub(super) fn store(&self) -> &ValueStore {

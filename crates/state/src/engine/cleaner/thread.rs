@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use raftmap_os::descriptors::Patience;
+use raftmap_os::descriptors::RetryScope;
 use raftmap_os::threads::give_way;
 use rustix::time::{ClockId, clock_gettime};
 
@@ -30,7 +30,7 @@ pub(in crate::engine) struct CleanerThread {
     shared: Arc<Shared>,
     thread: Option<JoinHandle<()>>,
     /// Shared with the flusher, for which the cleaner may wait.
-    patience: Patience,
+    retry_scope: RetryScope,
 }
 
 #[derive(Default)]
@@ -40,18 +40,21 @@ struct Shared {
 }
 
 impl CleanerThread {
-    pub(in crate::engine) fn start(engine: impl Background, patience: Patience) -> Result<Self, EngineError> {
+    pub(in crate::engine) fn start(
+        engine: impl Background,
+        retry_scope: RetryScope,
+    ) -> Result<Self, EngineError> {
         let shared = Arc::new(Shared::default());
-        let (own, own_patience) = (Arc::clone(&shared), patience.clone());
+        let (own, own_scope) = (Arc::clone(&shared), retry_scope.clone());
         let thread = thread::Builder::new().name("raftmap-clean".to_owned()).spawn(move || {
             let panicked = |_| Err(EngineError::new("clean its value files", "the cleaner panicked"));
-            let run = || own_patience.during(|| own.run(&engine));
+            let run = || own_scope.during(|| own.run(&engine));
             if let Err(error) = catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(panicked) {
                 engine.fail(error);
             }
         });
         let thread = thread.map_err(|error| EngineError::new("start a thread", error))?;
-        Ok(Self { shared, thread: Some(thread), patience })
+        Ok(Self { shared, thread: Some(thread), retry_scope })
     }
 
     /// Cancels the current pass, and starts no other.
@@ -105,7 +108,7 @@ fn processor_time() -> Duration {
 impl Drop for CleanerThread {
     fn drop(&mut self) {
         self.stop();
-        self.patience.end();
+        self.retry_scope.end();
         if let Some(thread) = self.thread.take() {
             thread.thread().unpark();
             // A panic was already reported by the thread.

@@ -9,7 +9,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use raftmap_os::descriptors::Patience;
+use raftmap_os::descriptors::RetryScope;
 use raftmap_os::threads::give_way;
 
 use super::recent::{Layer, Recent};
@@ -81,7 +81,7 @@ pub(crate) struct Flusher {
     shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
     /// That of all threads of the engine.
-    pub(crate) patience: Patience,
+    pub(crate) retry_scope: RetryScope,
 }
 
 struct Shared {
@@ -114,7 +114,7 @@ impl Flusher {
         // There may be runs from before the restart.
         let progress = Progress { runs: store.runs(), may_need_merge: true, ..Progress::default() };
         let shared = Arc::new(Shared { recent, progress: Mutex::new(progress), changed: Condvar::new() });
-        let mut this = Self { shared, threads: Vec::new(), patience: Patience::default() };
+        let mut this = Self { shared, threads: Vec::new(), retry_scope: RetryScope::default() };
         let merge_store = store.clone();
         this.spawn("raftmap-flush", move |shared| shared.write_layers(&store))?;
         this.spawn("raftmap-merge", move |shared| shared.merge_tables(&merge_store))?;
@@ -126,8 +126,8 @@ impl Flusher {
         name: &str,
         run: impl FnOnce(&Shared) -> Result<(), EngineError> + Send + 'static,
     ) -> Result<(), EngineError> {
-        let (shared, patience) = (Arc::clone(&self.shared), self.patience.clone());
-        let run = move |shared: &Shared| patience.during(|| run(shared));
+        let (shared, retry_scope) = (Arc::clone(&self.shared), self.retry_scope.clone());
+        let run = move |shared: &Shared| retry_scope.during(|| run(shared));
         let thread = thread::Builder::new().name(name.to_owned()).spawn(move || {
             let panicked = |_| Err(EngineError::new("write tables", "the thread that writes them panicked"));
             // Report panics, too: otherwise, waiting threads would wait forever.
@@ -373,7 +373,7 @@ impl Removals {
 impl Drop for Flusher {
     fn drop(&mut self) {
         self.shared.change(|progress| progress.closing = true);
-        self.patience.end();
+        self.retry_scope.end();
         for thread in self.threads.drain(..) {
             // A panic was already reported by the thread.
             let _panicked = thread.join();

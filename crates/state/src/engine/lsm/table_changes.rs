@@ -18,7 +18,7 @@ use std::{fs, io};
 use lsm_tree::compaction::filter::Context;
 use lsm_tree::compaction::{CompactionFilter, Factory, ItemAccessor, Verdict};
 use lsm_tree::{AbstractTree, AnyTree, TableId};
-use raftmap_os::descriptors::{self, Patience};
+use raftmap_os::descriptors::{self, RetryScope};
 
 use super::table_list;
 use super::table_sets::locked;
@@ -216,7 +216,7 @@ impl CompactionFilter for RunningMerge {
         // Nothing can stop the commit that follows, so not even a shutdown ends this wait. It takes one descriptor, and
         // the merge has just closed its inputs. If the disk fails here, it fails the commit, too.
         let restore = || self.changes.restore_list().map(drop);
-        let _failed = Patience::default().during(|| descriptors::retry(restore));
+        let _failed = RetryScope::default().during(|| descriptors::retry(restore));
     }
 }
 

@@ -77,7 +77,7 @@ mod tests {
     use std::io;
 
     use lsm_tree::ValueType;
-    use raftmap_os::descriptors::Patience;
+    use raftmap_os::descriptors::RetryScope;
     use rustix::io::Errno;
 
     use super::*;
@@ -95,6 +95,6 @@ mod tests {
         let mut rows = TableRange::new(vec![1].into(), vec![7].into(), open);
         let ends = [End::Front, End::Back].into_iter().cycle();
         let keys = ends.map_while(|end| rows.next_at(end)).take(10).map(|row| row.unwrap().0[0]);
-        assert_eq!(Patience::default().during(|| Vec::from_iter(keys)), [1, 6, 2, 5, 3, 4]);
+        assert_eq!(RetryScope::default().during(|| Vec::from_iter(keys)), [1, 6, 2, 5, 3, 4]);
     }
 }

@@ -271,7 +271,7 @@ impl Values {
 
 #[cfg(test)]
 mod tests {
-    use raftmap_os::descriptors::Patience;
+    use raftmap_os::descriptors::RetryScope;
 
     use super::*;
 
@@ -283,7 +283,7 @@ mod tests {
         folder.refuse_opens(3);
         assert!(values.sync().unwrap_err().lacks_descriptors());
         let second = values.append(b"second");
-        Patience::default().during(|| values.sync()).unwrap();
+        RetryScope::default().during(|| values.sync()).unwrap();
         folder.refuse_opens(1);
         assert!(values.files().read(first).unwrap_err().lacks_descriptors());
         assert_eq!(values.files().damaged.count(), 0);
