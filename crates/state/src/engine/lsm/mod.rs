@@ -45,7 +45,7 @@
 //! - Versions are registered under a lock, so a question about the tree may wait for the disk.
 //! - A failed ingestion or merge leaves the tree in memory as it was. A merge creates its filter before its first table,
 //!   and finishes it before its commit, without holding a lock that an ingestion needs.
-//! - A merge below the first level reads at most 50 tables of the lower level.
+//! - A merge below the first level tries more and more adjacent tables of the lower level, until some have the size of 50.
 //! - Keys of an ingestion that do not ascend cause a panic.
 //! - A merge of the first level starts a new level if the last one is full, which takes 256 MiB or more.
 

@@ -81,6 +81,8 @@ pub(crate) struct Tables {
     free_before_bytes: AtomicU64,
     /// Whether tables are merged a few at a time, because the remaining rows did not fit on the disk beside them.
     merges_in_parts: AtomicBool,
+    /// The runs that [`Self::divide`] has added for the current merge. Writes must not slow down for them.
+    filler_runs: AtomicUsize,
     last_flush: Mutex<Instant>,
     _lock: DirectoryLock,
 }
@@ -129,6 +131,7 @@ impl Tables {
             needs: Mutex::default(),
             free_before_bytes: AtomicU64::default(),
             merges_in_parts: AtomicBool::default(),
+            filler_runs: AtomicUsize::default(),
             last_flush: Mutex::new(Instant::now()),
             _lock: lock,
         };
@@ -317,8 +320,8 @@ impl Tables {
 
     /// Merges some tables. Returns whether there were any to merge.
     fn merge(&self, merge: Merge) -> Result<bool, EngineError> {
-        if let Merge::Slice { table_bytes } = merge {
-            self.divide(table_bytes)?;
+        if let Merge::Slice { table_bytes, span } = merge {
+            self.divide(table_bytes, span)?;
         }
         self.free_before_bytes.store(self.free_bytes()?, Ordering::Relaxed);
         let (before, watermark) = (self.tree.current_version().id(), self.visible.get().saturating_sub(1));
@@ -339,12 +342,13 @@ impl Tables {
                 self.tree.compact(Arc::new(parts), watermark)
             }
             // With this ratio no level above the last one counts as too large, so the first level is merged.
-            Merge::Slice { table_bytes } => {
+            Merge::Slice { table_bytes, .. } => {
                 let slices = leveled().with_l0_threshold(1).with_table_target_size(table_bytes);
                 let slices = slices.with_level_ratio_policy(vec![LEVEL_RATIO_MAX]);
                 self.tree.compact(Arc::new(slices), watermark)
             }
         })?;
+        self.filler_runs.store(0, Ordering::Relaxed);
         let has_merged = self.tree.current_version().id() != before;
         if has_merged {
             self.show_latest();
@@ -355,16 +359,18 @@ impl Tables {
         Ok(has_merged)
     }
 
-    /// Makes the next merge of the first level start a new table wherever a table of the last level ends. lsm-tree
-    /// starts a new table after a certain size, so this adds that much filler at each of these keys: tombstones of rows
+    /// Makes the next merge of the first level start a new table after each `span` tables of the last level.
+    /// lsm-tree starts a new table after a certain size, so this adds that much filler at each of these keys: tombstones of rows
     /// that never existed. They also prevent lsm-tree from moving a single table down unchanged.
-    fn divide(&self, table_bytes: u64) -> Result<(), EngineError> {
+    fn divide(&self, table_bytes: u64, span: usize) -> Result<(), EngineError> {
         let stats = self.stats();
         let [first, .., above, last] = &stats.levels[..] else { return Ok(()) };
         let Some(lowest) = last.first() else { return Ok(()) };
         repeat(|| {
             let mut rows = self.ingest();
-            for pair in last.windows(2) {
+            // Also at both ends: a slice that reaches beyond the last level is never merged.
+            let is_divided = |nth: usize| nth.is_multiple_of(span) || nth + 2 == last.len();
+            for (_, pair) in last.windows(2).enumerate().filter(|(nth, _)| is_divided(*nth)) {
                 // The keys of an ingestion must ascend, whatever follows a table.
                 for key in dividers::after(&pair[0].last, table_bytes).take_while(|key| *key < pair[1].last) {
                     rows.add(&key, None)?;
@@ -377,6 +383,7 @@ impl Tables {
         let above_bytes: u64 = above.iter().map(|table| table.bytes).sum();
         let runs = above_bytes / table_bytes.max(1) + 1;
         for _ in first.len() as u64 + 1..runs {
+            self.filler_runs.fetch_add(1, Ordering::Relaxed);
             repeat(|| {
                 let mut rows = self.ingest();
                 dividers::after(&lowest.last, 0).try_for_each(|key| rows.add(&key, None))?;
@@ -477,7 +484,7 @@ impl Store for Arc<Tables> {
     }
 
     fn runs(&self) -> usize {
-        self.tree.l0_run_count()
+        self.tree.l0_run_count().saturating_sub(self.filler_runs.load(Ordering::Relaxed))
     }
 }
 
@@ -738,7 +745,7 @@ mod tests {
         write(1, Some(&[7; 1000]));
         tables.tree.major_compact(1 << 20, 0).unwrap();
         write(2, None);
-        assert!(tables.merge(Merge::Slice { table_bytes: 64 << 10 }).unwrap());
+        assert!(tables.merge(Merge::Slice { table_bytes: 64 << 10, span: 1 }).unwrap());
         let levels = tables.stats().levels;
         let [.., slices, last] = &levels[..] else { panic!("several levels") };
         let overlapped = |slice: &Extent| {
@@ -746,6 +753,30 @@ mod tests {
         };
         assert_eq!((last.len(), Vec::from_iter(slices.iter().map(overlapped))), (4, vec![1; 4]));
         assert_eq!(tables.view().range(Part::Rows, b"a", b"z").count(), 2000);
+    }
+
+    #[test]
+    fn wide_slices_have_little_filler_and_it_slows_no_writes() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = open(directory.path());
+        let write = |step| {
+            let mut rows = tables.ingest();
+            let keys = (0..4000).step_by(step).map(|n| format!("key {n:04}"));
+            keys.for_each(|key| rows.add(key.as_bytes(), Some(&[7; 1000])).unwrap());
+            rows.finish().unwrap();
+        };
+        write(1);
+        tables.tree.major_compact(128 << 10, 0).unwrap();
+        write(2);
+        tables.tree.compact(Arc::new(lsm_tree::compaction::MoveDown(0, 5)), 0).unwrap();
+        tables.divide(64 << 10, 16).unwrap();
+        assert!(tables.tree.l0_run_count() > 20 && tables.runs() == 1);
+        let (stats, per_end) = (tables.stats(), dividers::after(b"key", 64 << 10).count() as u64);
+        assert!(stats.levels[6].len() > 20 && stats.removed < 6 * per_end, "{}", stats.removed);
+
+        assert!(tables.merge(Merge::Slice { table_bytes: 64 << 10, span: 16 }).unwrap());
+        write(3);
+        assert_eq!(tables.runs(), 1);
     }
 
     #[test]

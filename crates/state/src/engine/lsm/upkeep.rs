@@ -45,8 +45,13 @@ const LOG_BYTES: u64 = 32 << 20;
 const PART_BYTES_MIN: u64 = 8 << 20;
 const PART_BYTES_MAX: u64 = 64 << 20;
 const PARTS_MAX: u64 = 256;
-/// lsm-tree makes no partial merge that reads more than this many times the size of the tables that it writes.
+/// lsm-tree tries partial merges of more and more tables of the lower level. It gives up at the first that has more than
+/// this many times the size of the tables that it writes.
 const PART_TABLES_MAX: u64 = 50;
+/// With this much space, partial merges write full tables, and a slice may overlap `AMPLE_SLICE_SPAN` of them. Each end
+/// of a slice costs filler, and a merge of its neighbors even if they have no removed rows.
+const AMPLE_BYTES: u64 = 2 << 30;
+const AMPLE_SLICE_SPAN: usize = 16;
 
 /// The minimum size of slices, in bytes, and their maximum number. Each table boundary of the last level can add one
 /// more slice.
@@ -88,11 +93,12 @@ pub(super) enum Merge {
     },
     /// Merges all tables into the last level.
     All,
-    /// Writes the tables of the first level as tables of this size above the last level. None of them overlaps more
-    /// than one table there.
+    /// Writes the tables of the first level as tables of this size above the last level.
     Slice {
         /// In bytes.
         table_bytes: u64,
+        /// The number of tables there that one slice may overlap.
+        span: usize,
     },
     /// Merges this level and the last but one, into the latter. The levels between them are empty.
     Lower { level: u8 },
@@ -225,8 +231,8 @@ impl TableStats {
         let overlaps =
             |table: &Extent| last.iter().any(|it| it.first <= table.last && table.first <= it.last);
         // lsm-tree may choose smaller merges first.
-        let is_cheap = |(upper_bytes, lower_bytes)| {
-            upper_bytes > lower_bytes && room.is_enough_for(upper_bytes + lower_bytes)
+        let is_cheap = |(upper_bytes, lower)| {
+            upper_bytes > bytes_of(lower) && room.is_enough_for(upper_bytes + bytes_of(lower))
         };
         (!above.iter().all(overlaps) || merges(above, last).any(is_cheap))
             .then_some(Merge::Part { table_bytes: TABLE_BYTES })
@@ -247,10 +253,14 @@ impl TableStats {
 
     /// The next merge of a few tables. `None`: there is no space for it, or nothing to merge.
     pub(super) fn next_part(&self, room: &Room) -> Option<Merge> {
-        let last_bytes = self.levels.last().map_or(0, |level| bytes_of(level));
-        let table_bytes = (last_bytes / PARTS_MAX).clamp(PART_BYTES_MIN, PART_BYTES_MAX);
-        let bytes_max = room.merge_bytes_max().min(PART_TABLES_MAX * table_bytes);
-        if self.part_bytes().is_some_and(|bytes| bytes <= bytes_max) {
+        let last: &[Extent] = self.levels.last().map_or(&[], |level| level);
+        let (table_bytes, span) = if !room.is_low && room.is_enough_for(AMPLE_BYTES) {
+            (TABLE_BYTES, AMPLE_SLICE_SPAN)
+        } else {
+            ((bytes_of(last) / PARTS_MAX).clamp(PART_BYTES_MIN, PART_BYTES_MAX), 1)
+        };
+        let part_bytes = self.part_bytes_of(lower_tables_max(last, table_bytes));
+        if part_bytes.is_some_and(|bytes| room.is_enough_for(bytes)) {
             return Some(Merge::Part { table_bytes });
         }
         if let [_, between @ .., above, _] = &self.levels[..]
@@ -258,8 +268,10 @@ impl TableStats {
         {
             return room.is_enough_for(bytes_of(tables) + bytes_of(above)).then_some(Merge::Lower { level });
         }
-        let Slices { table_bytes, bytes } = self.slices().filter(|slices| self.is_worth_slicing(slices))?;
-        room.is_enough_for(bytes).then_some(Merge::Slice { table_bytes })
+        let is_too_wide = part_bytes.is_none() && self.part_bytes().is_some();
+        let Slices { table_bytes, bytes } =
+            self.slices().filter(|slices| is_too_wide || self.is_worth_slicing(slices))?;
+        room.is_enough_for(bytes).then_some(Merge::Slice { table_bytes, span })
     }
 
     pub(super) fn needs(&self) -> Needs {
@@ -307,8 +319,14 @@ impl TableStats {
 
     /// The most that [`Merge::Part`] writes. `None`: it has nothing to merge.
     fn part_bytes(&self) -> Option<u64> {
+        self.part_bytes_of(usize::MAX)
+    }
+
+    /// The same among the merges with at most so many tables of the last level.
+    fn part_bytes_of(&self, tables_max: usize) -> Option<u64> {
         let [.., above, last] = &self.levels[..] else { return None };
-        smallest_merge_bytes(above, last)
+        let narrow = merges(above, last).filter(|(_, lower)| lower.len() <= tables_max);
+        narrow.map(|(upper_bytes, lower)| upper_bytes + bytes_of(lower)).min()
     }
 
     /// The most that the next regular merge reads and therefore writes, in bytes.
@@ -335,19 +353,26 @@ fn bytes_of(level: &[Extent]) -> u64 {
 }
 
 fn smallest_merge_bytes(upper: &[Extent], lower: &[Extent]) -> Option<u64> {
-    merges(upper, lower).map(|(upper_bytes, lower_bytes)| upper_bytes + lower_bytes).min()
+    merges(upper, lower).map(|(upper_bytes, lower)| upper_bytes + bytes_of(lower)).min()
 }
 
-/// What the possible merges of `upper` into `lower` read of each, in bytes: the fewest adjacent tables of `lower` from
-/// each one on, and all tables of `upper` within their key range. The tables of each level are sorted and do not overlap.
-fn merges<'a>(upper: &'a [Extent], lower: &'a [Extent]) -> impl Iterator<Item = (u64, u64)> + 'a {
+/// How many adjacent tables of `lower` lsm-tree is sure to try in one merge: see [`PART_TABLES_MAX`].
+fn lower_tables_max(lower: &[Extent], table_bytes: u64) -> usize {
+    let is_tried =
+        |count: &usize| lower.windows(*count).all(|it| bytes_of(it) <= PART_TABLES_MAX * table_bytes);
+    Vec::from_iter(1..=lower.len()).partition_point(is_tried)
+}
+
+/// The possible merges of `upper` into `lower`: the fewest adjacent tables of `lower` from each one on, after the size of
+/// all tables of `upper` within their key range. The tables of each level are sorted and do not overlap.
+fn merges<'a>(upper: &'a [Extent], lower: &'a [Extent]) -> impl Iterator<Item = (u64, &'a [Extent])> {
     let from = move |first: usize| {
         let upper = &upper[upper.partition_point(|table| table.first < lower[first].first)..];
         let nearest = upper.first()?;
         let count = 1 + lower[first..].iter().position(|table| table.last >= nearest.last)?;
         let lower = &lower[first..first + count];
         let between = upper.iter().take_while(|table| table.last <= lower[count - 1].last);
-        Some((between.map(|table| table.bytes).sum::<u64>(), bytes_of(lower)))
+        Some((between.map(|table| table.bytes).sum::<u64>(), lower))
     };
     (0..lower.len()).filter_map(from)
 }
@@ -427,7 +452,7 @@ mod tests {
     fn a_merge_that_does_not_fit_is_done_in_parts() {
         let last = || vec![table("a", "h", 64), table("i", "p", 64), table("q", "z", 64)];
         let fresh = || vec![table("a", "z", 6); 4];
-        let slice = Merge::Slice { table_bytes: 24 * MIB / 256 };
+        let slice = Merge::Slice { table_bytes: 24 * MIB / 256, span: 1 };
         let next = |stats: &TableStats, free| stats.next_merge(&room(free, false));
         let whole = stats([fresh(), vec![], last()], 1, 0);
         assert_eq!(
@@ -442,15 +467,15 @@ mod tests {
             Some(Merge::Part { table_bytes: 8 * MIB }),
             "b to c, into a to h"
         );
-        let all = Merge::Slice { table_bytes: 30 * MIB / 256 };
+        let all = Merge::Slice { table_bytes: 30 * MIB / 256, span: 1 };
         assert_eq!(sliced.next_part(&room(185, false)), Some(all), "the first level is sliced too");
         let left_over = stats([fresh(), vec![table("x", "zz", 4)], last()], 1, 0);
         assert_eq!(
             left_over.next_part(&room(160, false)),
-            Some(Merge::Slice { table_bytes: 28 * MIB / 256 })
+            Some(Merge::Slice { table_bytes: 28 * MIB / 256, span: 1 })
         );
         let wide = stats([vec![], vec![table("b", "y", 24)], last()], 1, 0);
-        let slice = Merge::Slice { table_bytes: 24 * MIB / 96 };
+        let slice = Merge::Slice { table_bytes: 24 * MIB / 96, span: 1 };
         assert_eq!(
             [336, 335, 145].map(|free| wide.next_part(&room(free, false))),
             [Some(Merge::Part { table_bytes: 8 * MIB }), Some(slice), Some(slice)]
@@ -520,8 +545,22 @@ mod tests {
             let levels = vec![vec![], upper, vec![], above, last];
             TableStats { levels, rows: 1, removed: 1 }.next_part(&room(90_000, false))
         };
-        assert!(matches!(next(vec![extent(0, 9)], vec![extent(0, 48)]), Some(Merge::Part { .. })));
-        assert_eq!(next(vec![extent(0, 9)], vec![extent(0, 49)]), Some(Merge::Lower { level: 1 }));
-        assert!(matches!(next(vec![], vec![extent(0, 49)]), Some(Merge::Slice { .. })));
+        assert!(matches!(next(vec![extent(0, 9)], vec![extent(0, 49)]), Some(Merge::Part { .. })));
+        assert_eq!(next(vec![extent(0, 9)], vec![extent(0, 50)]), Some(Merge::Lower { level: 1 }));
+        assert!(matches!(next(vec![], vec![extent(0, 50)]), Some(Merge::Slice { span: 16, .. })));
+    }
+
+    #[test]
+    fn a_part_of_many_small_tables_is_sliced_if_as_many_large_ones_end_the_search() {
+        let key = |number: u32| Bytes::copy_from_slice(&number.to_be_bytes());
+        let extent = |first, last, mib| Extent { first: key(first), last: key(last), bytes: mib * MIB };
+        let next = |overlapped: u32, free_mib| {
+            let last = (0..30).map(|number| extent(number, number, if number < 20 { 8 } else { 64 }));
+            let levels = [vec![], vec![extent(0, overlapped - 1, 1)], last.collect()];
+            stats(levels, 1, 1).next_part(&room(free_mib, false))
+        };
+        assert_eq!(next(6, 1_000), Some(Merge::Part { table_bytes: 8 * MIB }));
+        assert!(matches!(next(7, 1_000), Some(Merge::Slice { span: 1, .. })));
+        assert_eq!(next(20, 9_000), Some(Merge::Part { table_bytes: TABLE_BYTES }));
     }
 }
