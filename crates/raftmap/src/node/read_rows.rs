@@ -13,7 +13,7 @@ use crate::memory::for_reads;
 
 /// Requests with more keys are always read on another thread.
 const INLINE_KEYS_MAX: usize = 64;
-/// After so many misses, a read waits for all that it needs. A key can miss its filter, its index, its block and its value.
+/// After so many misses, a read gets a thread to itself. A key can miss its filter, its index, its block and its value.
 const MISSES_MAX: usize = 4;
 
 impl Node {
@@ -75,22 +75,29 @@ impl Node {
             return self.read_alone(deadline, move || timing.timed(read)).await;
         }
         let (reply, rows) = oneshot::channel();
-        let (mut reply, mut misses) = (Some(reply), 0);
+        let (mut unfinished, mut misses) = (Some((reply, read)), 0);
         let next_attempt = move || {
-            let Some(caller) = reply.take().filter(|reply| !reply.is_closed()) else { return true };
+            let Some((reply, read)) = unfinished.take().filter(|(reply, _)| !reply.is_closed()) else {
+                return true;
+            };
             let (result, reserved) = for_reads().run(|| match awaited {
                 // First attempts show when the rows are in memory again.
                 None => attempt(None, || timing.timed(&read)),
-                Some(_) if misses < MISSES_MAX => attempt(awaited, &read),
-                Some(_) => Ok(read()),
+                Some(_) => attempt(awaited, &read),
             });
+            misses += 1;
             match result {
-                Ok(rows) => drop(caller.send((rows, reserved))),
-                Err(miss) => (reply, awaited, misses) = (Some(caller), Some(miss), misses + 1),
+                Err(miss) if misses <= MISSES_MAX && !miss.is_of_memory() => {
+                    (unfinished, awaited) = (Some((reply, read)), Some(miss));
+                }
+                _ => drop(reply.send((result.map_err(|_| read), reserved))),
             }
-            reply.is_none()
+            unfinished.is_none()
         };
-        self.read_elsewhere(deadline, Read::Attempts(Box::new(next_attempt)), rows).await
+        match self.read_elsewhere(deadline, Read::Attempts(Box::new(next_attempt)), rows).await? {
+            Ok(rows) => Ok(rows),
+            Err(read) => self.read_alone(deadline, read).await,
+        }
     }
 
     async fn read_alone<T: Send + 'static>(

@@ -8,8 +8,22 @@ pub struct Miss(Place);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Place {
-    Block { table: u64, offset: u64 },
-    Value { address: u64 },
+    Block {
+        table: u64,
+        offset: u64,
+    },
+    Value {
+        address: u64,
+    },
+    /// A reservation of [`crate::ReadMemory`].
+    Memory,
+}
+
+impl Miss {
+    /// Whether the read must wait for memory instead of the disk, which can take long.
+    pub fn is_of_memory(self) -> bool {
+        self.0 == Place::Memory
+    }
 }
 
 #[derive(Clone, Copy)]

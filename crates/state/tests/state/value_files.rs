@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use raftmap_state::live::Body;
 use raftmap_state::versioned::{GRACE_MS, Operation, Request};
 use raftmap_state::{
-    Damage, Digest, DiskEngine, DiskOptions, DiskSpace, Engine, LEVEL, LEVEL_OF_VERSIONS, MemoryEngine, Scan,
-    StateMachine, shadow,
+    Damage, Digest, DiskEngine, DiskOptions, DiskSpace, Engine, LEVEL, LEVEL_OF_VERSIONS, MemoryEngine,
+    ReadMemory, Scan, Snapshot as _, StateMachine, attempt, shadow,
 };
 
 use crate::common::{Server, at, content_digest, delete, open, put, scan_all, write};
@@ -311,4 +311,21 @@ fn on_a_nearly_full_disk_old_values_are_not_copied_to_the_history() {
         100 - left,
         "the purge copies none"
     );
+}
+
+/// Other gets share the thread of an attempt.
+#[test]
+fn an_attempt_does_not_wait_for_the_memory_of_a_large_value() {
+    let (directory, value) = (tempfile::tempdir().unwrap(), "v".repeat(2 << 20));
+    let mut server = Server::at_level(open_engine(directory.path()), LEVEL);
+    server.append_command(&at(1000, write(put("large", &value))));
+    server.catch_up(1);
+    server.machine.persist().unwrap();
+    drop(server);
+    let (engine, memory) = (open_engine(directory.path()), ReadMemory::new(0));
+    let key = engine.snapshot().range(&[0], &[u8::MAX]).map(Result::unwrap).max_by_key(|row| row.1.len());
+    let get = || engine.snapshot().get(&key.as_ref().unwrap().0).map(|row| row.unwrap().len());
+    let (bytes, _all_memory) = memory.run(get);
+    assert!(bytes.unwrap() > value.len());
+    assert!(memory.run(|| attempt(None, get)).0.unwrap_err().is_of_memory());
 }

@@ -10,7 +10,7 @@ use super::damaged::DamagedRecords;
 use super::file::ValueFile;
 use super::folder::Folder;
 use super::name::Name;
-use super::read_memory::reserve_for_read;
+use super::read_memory::{needs_reservation, reserve_for_read};
 use super::record::{self, HEADER_BYTES, record_bytes};
 use crate::engine::misses::{self, Place};
 use crate::error::engine::{Cause, EngineError, FileError};
@@ -68,6 +68,10 @@ impl FileSet {
 
     /// Reads a value.
     pub(in crate::engine) fn read(&self, address: Address) -> Result<Bytes, EngineError> {
+        if needs_reservation(address.bytes as usize) && !misses::may_wait(Place::Memory) {
+            misses::note_miss(Place::Memory);
+            return Err(EngineError::miss());
+        }
         reserve_for_read(address.bytes as usize);
         let place = Place::Value { address: address.start };
         if !misses::may_wait(place) {

@@ -113,6 +113,13 @@ impl Drop for ReadShare {
     }
 }
 
+/// Whether [`reserve_for_read`] may wait.
+pub(super) fn needs_reservation(bytes: usize) -> bool {
+    let needs =
+        |share: &ReadShare| share.reserved.is_none() && share.needed_bytes + bytes > UNCOUNTED_BYTES_MAX;
+    SHARE.with_borrow(|share| share.as_ref().is_some_and(needs))
+}
+
 /// Call this before a read takes `bytes` more. It only has an effect within [`ReadMemory::run`].
 pub(crate) fn reserve_for_read(bytes: usize) {
     SHARE.with_borrow_mut(|share| {
