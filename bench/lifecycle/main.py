@@ -47,7 +47,12 @@ def parse_options() -> argparse.Namespace:
     add("--value-bytes", type=positive, default=256, metavar="BYTES", help="size of a value (256)")
     add("--memory-mib", type=positive, default=1024, metavar="MIB", help="limit of each server and command (1024)")
     add("--write-seconds", type=positive, metavar="SECONDS", help="duration of the steady writes (60)")
-    add("--drop-seconds-max", type=positive, metavar="SECONDS", help="longest wait for the space of the map (300)")
+    add(
+        "--drop-seconds-max",
+        type=positive,
+        metavar="SECONDS",
+        help="longest wait for the space of the map (300, and 60 for each GB on each server)",
+    )
     add(
         "--only",
         nargs="+",
@@ -160,7 +165,8 @@ def run(options: argparse.Namespace, cleanup: contextlib.ExitStack) -> Report:
     else:
         cluster.create()
     contents, meter = Contents(cluster, options.keys, options.value_bytes), Meter(cluster, report)
-    steps = Steps(cluster, contents, meter, report, options.write_seconds or 60, options.drop_seconds_max or 300)
+    drop_seconds_max = options.drop_seconds_max or round(300 + 60 * options.gb * options.servers)
+    steps = Steps(cluster, contents, meter, report, options.write_seconds or 60, drop_seconds_max)
     cleanup.callback(steps.backup_file.unlink, missing_ok=True)
     report.note(f"`bench/life {shape(options)} --memory-mib {options.memory_mib}`: {options.keys:,} keys.")
 
