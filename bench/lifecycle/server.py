@@ -95,7 +95,7 @@ class Server:
                 connection.request("GET", path)
                 response = connection.getresponse()
                 return response.read().decode() if response.status == http.HTTPStatus.OK else None
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return None
 
     def state_bytes(self) -> int:

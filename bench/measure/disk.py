@@ -21,7 +21,7 @@ class Usage:
     written_bytes: int
 
     @staticmethod
-    def of(server: Server) -> "Usage":
+    def of(server: Server) -> Usage:
         return Usage(server.cpu_seconds(), *server.disk_bytes())
 
 

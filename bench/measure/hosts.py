@@ -26,11 +26,11 @@ class Host:
     folder: str
 
     @staticmethod
-    def local(folder: str) -> "Host":
+    def local(folder: str) -> Host:
         return Host("127.0.0.1", ("sh", "-c"), folder)
 
     @staticmethod
-    def remote(login: str, ssh: str, folder: str) -> "Host":
+    def remote(login: str, ssh: str, folder: str) -> Host:
         name = login.rpartition("@")[2]
         try:
             return Host(socket.gethostbyname(name), (*shlex.split(ssh), login), folder)

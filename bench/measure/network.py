@@ -28,7 +28,7 @@ class Link:
 
 
 @contextmanager
-def process(*words: Word) -> Iterator["subprocess.Popen[bytes]"]:
+def process(*words: Word) -> Iterator[subprocess.Popen[bytes]]:
     """Runs a program that exits when its pipe from here closes, so it never outlives the run."""
     command = [str(word) for word in words]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, start_new_session=True) as child:

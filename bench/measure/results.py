@@ -16,7 +16,7 @@ class Results:
     steps: dict[str, Figures] = field(default_factory=dict)
 
     @staticmethod
-    def load(file: Path) -> "Results":
+    def load(file: Path) -> Results:
         return Results(**json.loads(file.read_text()))
 
     def save(self, file: Path) -> None:

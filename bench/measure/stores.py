@@ -168,7 +168,7 @@ class Store(ABC):
             self.servers.pop(n).kill()
 
     @contextmanager
-    def running(self) -> Iterator["Store"]:
+    def running(self) -> Iterator[Store]:
         """A new, empty cluster, under its conditions."""
         with ExitStack() as stack:
             if link := self.conditions.link:
@@ -178,7 +178,7 @@ class Store(ABC):
             yield stack.enter_context(self.cluster())
 
     @contextmanager
-    def cluster(self) -> Iterator["Store"]:
+    def cluster(self) -> Iterator[Store]:
         """After a failure, its files stay for a look at the logs."""
         for n in range(self.size):
             self.create(n)

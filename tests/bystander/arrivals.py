@@ -188,5 +188,5 @@ async def run_scenario(scenario: Scenario, port: int, clock: Clock) -> str | Non
     try:
         async with _shop(port, clock) as shop:
             return await asyncio.wait_for(scenario(shop), 3 * PATIENCE_S)
-    except (RaftmapError, asyncio.TimeoutError) as error:
+    except (TimeoutError, RaftmapError) as error:
         return f"the trial could not go on: {error!r}"

@@ -148,7 +148,7 @@ class Check:
                 connections.close()
             groups = list(arrivals.scenario_groups())
             for group in groups:
-                await asyncio.gather(*map(run, group.keys(), group.values()))
+                await asyncio.gather(*map(run, group.keys(), group.values(), strict=True))
             return sum(map(len, groups))
         finally:
             await cluster.stop()

@@ -57,7 +57,7 @@ class _Crowd:
             await call("etcdserverpb.Lease/LeaseGrant", ID=id, TTL=3600)
             await call("etcdserverpb.KV/Put", key=BYSTANDER_PREFIX.encode() + name, lease=id)
 
-        await asyncio.gather(*map(lease, self._leases, self._names))
+        await asyncio.gather(*map(lease, self._leases, self._names, strict=True))
         self._subscriber = await self._bystander.open_redis()
         await self._subscriber.commands(*self._for_each_topic("SUBSCRIBE"))
 

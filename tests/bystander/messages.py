@@ -47,7 +47,7 @@ class Rpc:
         empty = GetMessageClass(self.method.output_type)()
         return _fields(json_format.ParseDict(parsed, empty, ignore_unknown_fields=True))
 
-    def with_text(self, text: bytes, prefix: bytes) -> Iterator["Rpc"]:
+    def with_text(self, text: bytes, prefix: bytes) -> Iterator[Rpc]:
         """One request for each field that can hold text, set or not. A field keeps the prefix if it has it."""
         message = self._message()
         for _ in _set_each(message, text, prefix):

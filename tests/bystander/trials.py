@@ -83,7 +83,7 @@ class Runner:
                 if not stage.complaints:
                     await self._play(trial, actor)
 
-        await asyncio.gather(*map(play, trials, actors))
+        await asyncio.gather(*map(play, trials, actors, strict=True))
         await stage.look()
         if self._setup.is_long and not stage.complaints:
             await asyncio.sleep(_AFTERMATH_S)
@@ -101,7 +101,7 @@ class Runner:
         _log.debug("%s, trial %d: %s", trial.user.name, actor.number, trial.subject)
         try:
             await asyncio.wait_for(trial.play(actor), 3 * PATIENCE_S)
-        except (OSError, asyncio.TimeoutError, Refused, ValueError) as error:
+        except (TimeoutError, OSError, Refused, ValueError) as error:
             actor.findings.append(f"the trial could not go on: {error!r}")
         if actor.is_call_unknown:
             self._findings.unknown_calls.add(f"{trial.port} {trial.call.partition(' (')[0]}")

@@ -186,6 +186,8 @@ def test_members_with_addresses_that_lead_nowhere_do_not_matter(start: Start) ->
             each.close()
 
 
+# Python warns of what these tests are about.
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_forked_processes_use_the_client_of_their_parent(servers: Servers) -> None:
     """Programs do this that load first, and then fork their workers. All want one lock."""
     with Client(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client:
@@ -210,7 +212,6 @@ def test_forked_processes_use_the_client_of_their_parent(servers: Servers) -> No
         client.delete("forks/lock")
 
 
-# Python warns of what this test is about.
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_process_can_be_forked_while_threads_use_the_client(servers: Servers) -> None:
     done = threading.Event()

@@ -214,7 +214,7 @@ def test_an_async_function_is_cancelled_at_the_timeout(servers: Servers, stock: 
 
         with pytest.raises(NotApplied, match="ran out of time"):
             await client.transact(hang, timeout=0.1)
-        assert getattr(asyncio.current_task(), "cancelling", int)() == 0
+        assert asyncio.current_task().cancelling() == 0
 
     with_asyncio(servers, main)
     assert stock["a"] == 1

@@ -4,10 +4,9 @@ from __future__ import annotations
 
 import math
 from dataclasses import InitVar, dataclass, field
-from typing import Annotated, Any, Literal, NewType, Optional, TypedDict
+from typing import Annotated, Any, Literal, NewType, NotRequired, Optional, TypedDict
 
 import pytest
-from typing_extensions import NotRequired
 
 from raftmap import Client
 from raftmap._json import Json

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import datetime as dt
 import json
-import os
 import shutil
 import tempfile
 from collections.abc import Callable
@@ -24,7 +23,7 @@ from raftmap import AsyncClient, Client, NotApplied
 
 FREEZERS = {
     "freezegun": lambda: freezegun.freeze_time("2020-03-01"),
-    "time-machine": lambda: time_machine.travel(dt.datetime(2020, 3, 1, tzinfo=dt.timezone.utc), tick=False),
+    "time-machine": lambda: time_machine.travel(dt.datetime(2020, 3, 1, tzinfo=dt.UTC), tick=False),
 }
 
 
@@ -69,7 +68,7 @@ def test_pauses_timeouts_and_renewals_pass_while_time_is_frozen(freezer: str) ->
 def test_tls_needs_no_writable_folder(servers: Servers, monkeypatch: pytest.MonkeyPatch, given: str) -> None:
     monkeypatch.setattr(tempfile, "tempdir", "/nonexistent")
     if given == "files without memfd":
-        monkeypatch.delattr(os, "memfd_create")
+        monkeypatch.delattr("ctypes.CDLL")
     files = {"ca": "ca.pem", "certificate": "app.pem", "key": "app.key"}
     paths = {name: servers.certs / file for name, file in files.items()}
     pems: Any = {name: path.read_bytes() for name, path in paths.items()} if given == "bytes" else paths

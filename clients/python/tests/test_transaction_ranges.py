@@ -367,7 +367,10 @@ def test_no_bookings_overlap_and_nobody_starves_while_leaders_are_killed(start: 
                 before = list(map(len, told))
                 until(
                     "an outcome for each caller",
-                    lambda: all(map(int.__gt__, map(len, told), before)) or any(each.done() for each in callers),
+                    lambda: (
+                        all(map(int.__gt__, map(len, told), before, strict=True))
+                        or any(each.done() for each in callers)
+                    ),
                 )
 
             try:

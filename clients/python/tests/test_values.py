@@ -23,7 +23,7 @@ from raftmap._kept_fields import Merge, WouldDrop, parse
 
 SHARED = Path(__file__).parents[3] / "tests/typed"
 EVERYDAY, KEPT = (json.loads((SHARED / f"{name}.json").read_bytes()) for name in ("everyday", "kept-fields"))
-NOON = dt.datetime(2026, 3, 1, 12, tzinfo=dt.timezone.utc)
+NOON = dt.datetime(2026, 3, 1, 12, tzinfo=dt.UTC)
 
 
 class State(enum.Enum):

@@ -152,6 +152,7 @@ def test_a_watch_that_no_server_allows_says_so(client: Any) -> None:
     assert (error.value.code, error.value.is_final) == ("TOO_LARGE", True)
 
 
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
 def test_a_forked_process_can_continue_a_watch(servers: Servers) -> None:
     with Client(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client:
         client.put("forked", "1")

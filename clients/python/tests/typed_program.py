@@ -3,9 +3,9 @@
 from collections.abc import Mapping, MutableMapping
 from dataclasses import dataclass
 from decimal import Decimal
+from typing import assert_type
 
 from pydantic import TypeAdapter
-from typing_extensions import assert_type
 
 from raftmap import AsyncClient, AsyncTransaction, AsyncTypedMap, Client, Committed, Transaction, TypedMap
 

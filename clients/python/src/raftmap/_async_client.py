@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from copy import copy
 from datetime import timedelta
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeForm, TypeVar, overload
 
 from . import _calls as calls
 from ._arguments import MISSING, check_flag, check_leader_value, check_map_name
@@ -32,9 +32,6 @@ from ._transact import Transact
 from ._transaction import AsyncTransaction
 from ._types import Cleared, Committed, Condition, Entry, Members, Operation, Written
 from ._watch import AsyncWatch
-
-if TYPE_CHECKING:
-    from typing_extensions import TypeForm
 
 T = TypeVar("T")
 C = TypeVar("C", bound="AsyncClient")

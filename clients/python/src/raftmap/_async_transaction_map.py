@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Generator, Iterable
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, overload
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, Unpack, overload
 
 from ._arguments import MISSING
 from ._async_typed_map import AsyncTypedMap
@@ -15,8 +15,6 @@ from ._transaction_map import L, View, check_map
 from ._typed import ttl_ms
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
     from ._async_client import AsyncClient
     from ._typed import RangeOptions
 
@@ -26,7 +24,7 @@ T = TypeVar("T")
 class _Done:
     """The result of a call that needs no `await`, but allows it."""
 
-    def __await__(self) -> Generator[Any, None, None]:
+    def __await__(self) -> Generator[Any]:
         yield from ()
 
 

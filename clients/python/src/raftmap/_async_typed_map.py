@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, NoReturn, TypeVar, Unpack, overload
 
 from ._arguments import MISSING
 from ._coding import Coding, K, V
@@ -16,8 +16,6 @@ from ._typed_mirror import AsyncTypedMirror
 from ._typed_watch import AsyncTypedWatch
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
     from ._async_client import AsyncClient
     from ._typed import LoopOptions
 

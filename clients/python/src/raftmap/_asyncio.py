@@ -28,8 +28,7 @@ _background: set[asyncio.Task[None]] = set()
 
 
 async def within(operation: Awaitable[T], until: float) -> T:
-    """The result of `operation`, or `TimeoutError`. (`asyncio.timeout` is not in Python 3.10, and its `wait_for` can
-    lose a cancellation.)"""
+    """The result of `operation`, or `TimeoutError`. `asyncio.timeout` would follow the loop's clock, not ours."""
     task = asyncio.ensure_future(operation)
     try:
         await _end_of(task, until)
@@ -45,9 +44,8 @@ async def within(operation: Awaitable[T], until: float) -> T:
 @contextmanager
 def cancelled_at(until: float, error: Callable[[], Exception]) -> Iterator[None]:
     """Like `asyncio.timeout_at`, but it raises `error()`, even if the block has swallowed the cancellation."""
-    # Python 3.10 does not count cancellations.
     task: Any = asyncio.current_task()
-    earlier, is_expired = getattr(task, "cancelling", int)(), False
+    earlier, is_expired = task.cancelling(), False
 
     def expire() -> None:
         nonlocal is_expired
@@ -61,7 +59,7 @@ def cancelled_at(until: float, error: Callable[[], Exception]) -> Iterator[None]
         cancellation = caught
     finally:
         timer.cancel()
-        is_only_cause = is_expired and getattr(task, "uncancel", int)() <= earlier
+        is_only_cause = is_expired and task.uncancel() <= earlier
     if cancellation and not is_only_cause:
         raise cancellation
     if is_expired:
@@ -160,7 +158,7 @@ class AsyncioChannel:
             data = self.outbox.popleft()
             try:
                 sent = self._raw.send(data)
-            except (BlockingIOError, InterruptedError):
+            except BlockingIOError, InterruptedError:
                 sent = 0
             except OSError:
                 # The reader finds out, and what the server said before.

@@ -136,7 +136,7 @@ class Batch:
         if exchange.status == 200:
             try:
                 self._read_messages(exchange)
-            except (AttributeError, LookupError, TypeError, ValueError):
+            except AttributeError, LookupError, TypeError, ValueError:
                 self._fail(_messages.refused(self._server, b""))
         elif exchange.is_complete:
             self._refuse(_messages.refused(self._server, b"".join(exchange.parts), exchange.status))

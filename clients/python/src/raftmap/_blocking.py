@@ -13,9 +13,6 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Coroutine
-
-# Another class in Python 3.10.
-from concurrent.futures import TimeoutError as FutureTimeout
 from contextlib import suppress
 from typing import Any, TypeVar
 
@@ -286,7 +283,7 @@ class BlockingIo(Io):
         if address := literal(host, port):
             return address
         lookup = LOOKUPS.start(host, port)
-        with suppress(TimeoutError, FutureTimeout):
+        with suppress(TimeoutError):
             lookup.over.result(seconds_left(lookup.awaited_until(until)))
         return lookup.addresses()
 

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from datetime import timedelta
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeForm, TypeVar, overload
 
 from . import _calls as calls
 from ._arguments import MISSING, check_flag, check_leader_value, check_map_name
@@ -31,9 +31,6 @@ from ._transaction import Transaction
 from ._typed_map import TypedMap
 from ._types import Cleared, Committed, Condition, Entry, Members, Operation, Written
 from ._watch import Watch
-
-if TYPE_CHECKING:
-    from typing_extensions import TypeForm
 
 T = TypeVar("T")
 C = TypeVar("C", bound="Client")

@@ -6,6 +6,7 @@ from typing import Any, Generic, NamedTuple, Protocol, TypeVar, get_origin
 
 from . import _kept_fields
 from ._errors import DecodeError
+from ._forms import unaliased
 from ._json import Json
 from ._keys import K as K
 from ._keys import Keys
@@ -51,7 +52,7 @@ class Coding(Generic[K, V]):
             raise TypeError(f"the name of a map must be a str, not {type(name).__name__}")
         self.keys: Keys[K] = Keys(name, keys)
         self.name, self.values = name, values
-        self._codec: Codec[V] = _codec_of(values)
+        self._codec: Codec[V] = _codec_of(unaliased(values))
         #: Whether the values are any integers, stored as the digits that the servers can add to.
         self.has_integers = isinstance(self._codec, Json) and self._codec.has_integers
 
@@ -84,7 +85,7 @@ class Coding(Generic[K, V]):
         """`None` if the value cannot be written."""
         try:
             return self._codec.encode(value)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return None
 
     def fingerprint(self, value: V) -> bytes | str:

@@ -358,7 +358,7 @@ class Core:
             result = call.read(response)
             if call.is_write:
                 self._own_writes.record(server.home, int(response.get("revision", 0)))
-        except (AttributeError, LookupError, TypeError, ValueError):
+        except AttributeError, LookupError, TypeError, ValueError:
             raise Failed.mismatch(server.name) from None
         self._turns.responded()
         return result

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeAliasType
 
 Convert = Callable[[Any], Any]
 
@@ -98,3 +98,10 @@ def _reads(form: Form, stored: Any) -> bool:
     except Mismatch:
         return False
     return True
+
+
+def unaliased(kind: Any) -> Any:
+    """The type that the name from a `type` statement stands for."""
+    while isinstance(kind, TypeAliasType) and not kind.__type_params__:
+        kind = kind.__value__
+    return kind

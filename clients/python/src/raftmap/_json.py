@@ -9,7 +9,19 @@ from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
 from types import NoneType, UnionType
-from typing import Annotated, Any, Literal, Union, get_args, get_origin, get_type_hints
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    NotRequired,
+    ReadOnly,
+    Required,
+    TypeAliasType,
+    Union,
+    get_args,
+    get_origin,
+    get_type_hints,
+)
 
 from . import _pydantic, _scalars
 from ._forms import Convert, Form, Mismatch, expected, union, unsupported
@@ -17,8 +29,8 @@ from ._scalars import PLAIN, ExactFloat, finite
 
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circular=False)
 _DECODER, _EXACT_DECODER = json.JSONDecoder(), json.JSONDecoder(parse_float=ExactFloat)
-#: Wrappers of a field's type in a `TypedDict`. By name, because Python 3.10 has them only in `typing_extensions`.
-_QUALIFIERS = ("Required", "NotRequired", "ReadOnly")
+#: Wrappers of a type, such as that of a field in a `TypedDict`.
+_QUALIFIERS = (Annotated, Required, NotRequired, ReadOnly)
 
 
 class Json:
@@ -65,6 +77,8 @@ class _Forms:
 
     def __init__(self) -> None:
         self._classes: dict[type, Form] = {}
+        #: Those whose forms are being built, since the innermost class.
+        self._aliases: list[TypeAliasType] = []
         self.has_decimals = False
 
     def of(self, kind: Any) -> Form:
@@ -73,8 +87,10 @@ class _Forms:
             return _ANY
         if kind is None or kind in (NoneType, bool, int, float, str):
             return PLAIN[kind or NoneType]
-        if origin is Annotated or getattr(origin, "_name", None) in _QUALIFIERS:
+        if origin in _QUALIFIERS:
             return self.of(arguments[0])
+        if isinstance(origin, TypeAliasType):
+            return self._of_alias(origin)
         if hasattr(kind, "__supertype__"):
             return self.of(kind.__supertype__)
         if origin is Literal and all(type(choice) in (NoneType, bool, int, str) for choice in arguments):
@@ -91,8 +107,7 @@ class _Forms:
         ):
             return _collection(origin, self.of(arguments[0]) if arguments else _ANY)
         if origin is tuple:
-            # Python 3.10 gives `tuple[()]` this argument.
-            return _tuple(tuple, [self.of(each) for each in arguments if each != ()])
+            return _tuple(tuple, [self.of(each) for each in arguments])
         if origin is dict and len(arguments) in (0, 2):
             return self._of_dict(kind, *(arguments or (str, Any)))
         if isinstance(kind, type) and kind is origin:
@@ -102,8 +117,21 @@ class _Forms:
             if form := _scalars.of_class(kind):
                 return form
             if dataclasses.is_dataclass(kind) or _is_typed_dict(kind) or _is_named_tuple(kind):
-                return self._classes.get(kind) or self._of_class(kind)
+                outer_aliases, self._aliases = self._aliases, []
+                form = self._classes.get(kind) or self._of_class(kind)
+                self._aliases = outer_aliases
+                return form
         raise unsupported(kind, "JSON cannot hold it")
+
+    def _of_alias(self, alias: TypeAliasType) -> Form:
+        if alias.__type_params__:
+            raise unsupported(alias, "the alias has type parameters")
+        if alias in self._aliases:
+            raise unsupported(alias, "the alias contains itself, which only a class can")
+        self._aliases.append(alias)
+        form = self.of(alias.__value__)
+        self._aliases.pop()
+        return form
 
     def _of_dict(self, kind: Any, keys: Any, values: Any) -> Form:
         key, item = self.of(keys), self.of(values)
@@ -163,9 +191,9 @@ def _is_named_tuple(kind: type) -> bool:
 
 def _is_required(kind: Any, name: str, hint: Any) -> bool:
     """`__required_keys__` misses qualifiers under `from __future__ import annotations`."""
-    while (origin := get_origin(hint)) is Annotated or getattr(origin, "_name", None) in _QUALIFIERS:
-        if origin is not Annotated and origin._name != "ReadOnly":
-            return bool(origin._name == "Required")
+    while (origin := get_origin(hint)) in _QUALIFIERS:
+        if origin in (Required, NotRequired):
+            return origin is Required
         hint = get_args(hint)[0]
     return name in kind.__required_keys__
 

@@ -81,7 +81,7 @@ def completed(merged: Any, after: Any) -> Any:
         known = {name: completed(merged[name], value) if name in merged else value for name, value in after.items()}
         return merged | known
     if type(merged) is type(after) is list and len(merged) == len(after):
-        return list(map(completed, merged, after))
+        return list(map(completed, merged, after, strict=True))
     return after if type(after) is dict and type(merged) is not list else merged
 
 

@@ -10,6 +10,7 @@ from uuid import UUID
 
 from . import _calls as calls
 from ._errors import DecodeError
+from ._forms import unaliased
 
 K = TypeVar("K", bound=str | bytes | int | UUID | date | tuple[Any, ...])
 #: What limits a range: a key, or the first parts of a tuple.
@@ -141,6 +142,6 @@ class Keys(Generic[K]):
 
 def _base(keys: Any) -> Any:
     """A `NewType` is its base at run time, and freezegun's date is a date."""
-    while hasattr(keys, "__supertype__"):
+    while hasattr(keys := unaliased(keys), "__supertype__"):
         keys = keys.__supertype__
     return _KINDS[-1].type if keys is date else keys

@@ -160,7 +160,7 @@ def refused(server: str, body: bytes | Mapping[str, Any], status: int = 200) -> 
         details = (detail for detail in error["details"] if detail["type"].endswith("raftmap.v1.Failure"))
         encoded = next(details)["value"]
         fields = _protobuf_fields(a2b_base64(encoded + "=" * (-len(encoded) % 4)))
-    except (LookupError, StopIteration, TypeError, ValueError, AttributeError):
+    except LookupError, StopIteration, TypeError, ValueError, AttributeError:
         is_refusal = 400 <= status < 500
         reason = f"the response is not from a raftmap server: HTTP status {status}"
         return Failed(server, reason, maybe_applied=not is_refusal, is_refusal=is_refusal)

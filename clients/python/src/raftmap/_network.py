@@ -109,7 +109,7 @@ class Network:
             content = await self._response(server, exchange, 0, deadline, extra, None)
             try:
                 known, mark = MEMBERS.read(content), Mark(exchange.identity, content.get("clusterId", ""))
-            except (AttributeError, LookupError, TypeError, ValueError):
+            except AttributeError, LookupError, TypeError, ValueError:
                 raise Failed.mismatch(server.name) from None
         except Failed as failed:
             failed.maybe_applied = False

@@ -52,7 +52,7 @@ class Pages:
         try:
             self.revision = int(message.get("revision", self.revision))
             self._pages.append([entry for part in message.get("entries", []) if (entry := _messages.entry(part))])
-        except (AttributeError, LookupError, TypeError, ValueError):
+        except AttributeError, LookupError, TypeError, ValueError:
             self.close()
             raise Failed.mismatch(self._stream.server.name) from None
         if message.get("done"):

@@ -73,7 +73,7 @@ class Pydantic:
         """What the validators make of a value, without the way through JSON."""
         try:
             return self._from_python(self._to_python(value, round_trip=True, warnings=False))
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             # The models in a set become dicts, which a set cannot hold.
             return UNCONVERTED
 

@@ -183,7 +183,7 @@ class Reads:
         self._home.checks_ranges |= bool(spans)
         self.check()
         has_changed = any(_revision(entry) != _revision(read.found[place]) for place, entry in self.found.items())
-        if has_changed or not all(map(RangeCondition.holds, conditions, read.ranges)):
+        if has_changed or not all(map(RangeCondition.holds, conditions, read.ranges, strict=False)):
             self.doom, self.missed = Conflict(), places
             self.found_later = {place: read.found[place] for place in self.found}
             raise self.doom

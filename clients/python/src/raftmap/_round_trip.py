@@ -91,7 +91,7 @@ def _is_same(one: Any, other: Any) -> bool:
         return not one - other
     try:
         return bool(one == other or (one != one and other != other))
-    except (TypeError, ValueError):
+    except TypeError, ValueError:
         return is_same_class
 
 

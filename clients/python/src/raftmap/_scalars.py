@@ -122,8 +122,8 @@ def _microseconds(fraction: str | None) -> int:
 
 
 def _time(hour: str, minute: str, second: str | None, fraction: str | None, utc: str, sign: str, *offset: str) -> Any:
-    """The arguments of `time`. `fromisoformat` of Python 3.10 reads neither `Z` nor nanoseconds."""
-    zone = dt.timezone.utc if utc else None
+    """The arguments of `time`."""
+    zone = dt.UTC if utc else None
     if sign:
         hours, minutes, seconds = (float(part or 0) for part in offset)
         ahead = dt.timedelta(hours=hours, minutes=minutes, seconds=seconds)

@@ -6,6 +6,7 @@ import codecs
 import os
 import re
 import ssl
+import sys
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -13,6 +14,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from ._errors import ConfigurationError
+
+_CLOSE_ON_EXEC = 1
 
 #: PEM, or the path of a file that contains it.
 Pem = bytes | str | os.PathLike[str]
@@ -90,10 +93,14 @@ def _load_identity(context: ssl.SSLContext, certificate: Source, key: Source) ->
 @contextmanager
 def _in_memory(content: bytes) -> Iterator[Path | None]:
     """The `ssl` module reads keys only from files. Linux has files that need no writable disk."""
-    handle = None
-    with suppress(AttributeError, OSError):
-        handle = os.memfd_create("raftmap")
-    if handle is None:
+    handle = -1
+    if sys.platform == "linux":
+        # A Python that was built for old systems lacks `os.memfd_create`, even on a new one.
+        with suppress(AttributeError, ImportError, OSError):
+            import ctypes
+
+            handle = ctypes.CDLL(None).memfd_create(b"raftmap", _CLOSE_ON_EXEC)
+    if handle < 0:
         yield None
         return
     with os.fdopen(handle, "wb") as file:

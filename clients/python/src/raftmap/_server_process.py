@@ -100,7 +100,7 @@ class ServerProcess:
         try:
             printed = json.loads(line)
             return Addresses(printed["endpoint"], printed["redis"], printed["etcd"])
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             text = line.decode(errors="replace").strip()
             raise self._error(f'printed "{text}" instead of its addresses', HOW_TO_INSTALL) from None
 

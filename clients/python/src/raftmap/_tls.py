@@ -44,7 +44,7 @@ class Tls:
         while self.is_ready and (self._incoming.pending or self._tls.pending()):
             try:
                 part = self._tls.read(RECEIVE_BYTES)
-            except (ssl.SSLWantReadError, ssl.SSLZeroReturnError):
+            except ssl.SSLWantReadError, ssl.SSLZeroReturnError:
                 break
             if not part:
                 break

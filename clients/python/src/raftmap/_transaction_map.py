@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, ItemsView, Iterable, Iterator, KeysView, ValuesView
 from datetime import date, timedelta
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 from uuid import UUID
 
 from ._arguments import MISSING
@@ -19,8 +19,6 @@ from ._updates import several
 from ._views import Items, Keys, Values
 
 if TYPE_CHECKING:
-    from typing_extensions import Unpack
-
     from ._typed import RangeOptions
 
 T = TypeVar("T")

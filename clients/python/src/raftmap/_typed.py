@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Coroutine, Iterable
 from datetime import timedelta
 from numbers import Real
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar
 
 from . import _calls as calls
 from . import _shared_updates, _transaction_calls
@@ -24,7 +24,6 @@ from ._types import absent, extend, get, put, to_ttl_ms
 from ._updates import Update, several
 
 if TYPE_CHECKING:
-    from typing_extensions import TypedDict
 
     class RangeOptions(TypedDict, Generic[K], total=False):
         """The arguments of `TransactionMap.range`."""

@@ -226,7 +226,7 @@ class Day(ExitStack):
         while not interrupted.is_set():
             try:
                 return call()
-            except (CallFailed, RedisError):
+            except CallFailed, RedisError:
                 if not self._has_kills or time.monotonic() > deadline:
                     raise
                 time.sleep(0.1)

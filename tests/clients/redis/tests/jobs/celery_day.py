@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections import Counter
-from datetime import datetime, timedelta, timezone
+from datetime import UTC, datetime, timedelta
 from functools import cache
 
 from celery import Celery, Signature, Task, group
@@ -54,7 +54,7 @@ def add_fragile(jobs: list[str]) -> None:
 @cache
 def due(batch: int) -> datetime:
     """Late enough that workers fetch the jobs from their own queue, and hold them as unacknowledged."""
-    return datetime.now(timezone.utc) + timedelta(seconds=min(batch / 10, LOST_SECONDS or 100))
+    return datetime.now(UTC) + timedelta(seconds=min(batch / 10, LOST_SECONDS or 100))
 
 
 def schedule(jobs: list[str]) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import sys
-from datetime import datetime, timezone
+from datetime import UTC, datetime
 from functools import partial
 
 import rq
@@ -27,7 +27,7 @@ def add(jobs: list[str], retry: rq.Retry | None = RETRIES, result_ttl: int = DAY
 
 def schedule(jobs: list[str]) -> None:
     for text in jobs:
-        queue.enqueue_at(datetime.now(timezone.utc), run, text, retry=RETRIES, result_ttl=DAY_SECONDS)
+        queue.enqueue_at(datetime.now(UTC), run, text, retry=RETRIES, result_ttl=DAY_SECONDS)
 
 
 def retry_all() -> None:
