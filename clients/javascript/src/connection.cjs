@@ -377,7 +377,7 @@ function read(stream) {
     const pieces = [];
     stream
       .on("response", (headers) => (status = headers[":status"] ?? 0))
-      .on("data", (piece) => pieces.push(piece))
+      .on("data", (/** @type {Buffer} */ piece) => pieces.push(piece))
       .on("end", () => status && resolve({ status, text: Buffer.concat(pieces).toString() }))
       .on("error", reject)
       .on("close", () => {

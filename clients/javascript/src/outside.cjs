@@ -1,7 +1,4 @@
 // Warns of calls that the function of an update or transaction makes outside of `tx`.
-//
-// Before Node.js 24, an `AsyncLocalStorage` slows down every promise of the process. So it is enabled only while an async function of a
-// transaction runs, and the synchronous functions of updates do without it.
 
 "use strict";
 
@@ -53,7 +50,7 @@ class AsyncFunction {
   end() {
     if (!this.#run || this.#run.isOver) return;
     this.#run.isOver = true;
-    if (--runCount === 0) runs.disable();
+    runCount -= 1;
   }
 }
 
@@ -115,8 +112,7 @@ function warnInTransactions(prototype, name, ownerOf, replacements) {
  * Runs an action whose calls are meant to be no part of the surrounding update or transaction, so that they cause no warning. They take
  * effect at once, stay if the transaction fails, and are repeated each time its function runs.
  *
- * Other such calls cause a warning with the code `RAFTMAP_TRANSACTION`, once for each place. To notice them, the client uses an
- * `AsyncLocalStorage` while the function of a transaction runs. Before Node.js 24, that slows down all promises of the process for this time.
+ * Other such calls cause a warning with the code `RAFTMAP_TRANSACTION`, once for each place.
  * @template R
  * @param {() => R} action
  * @returns {R}

@@ -30,8 +30,7 @@ declare function warnInTransactions<T extends object>(prototype: T, name: string
  * Runs an action whose calls are meant to be no part of the surrounding update or transaction, so that they cause no warning. They take
  * effect at once, stay if the transaction fails, and are repeated each time its function runs.
  *
- * Other such calls cause a warning with the code `RAFTMAP_TRANSACTION`, once for each place. To notice them, the client uses an
- * `AsyncLocalStorage` while the function of a transaction runs. Before Node.js 24, that slows down all promises of the process for this time.
+ * Other such calls cause a warning with the code `RAFTMAP_TRANSACTION`, once for each place.
  * @template R
  * @param {() => R} action
  * @returns {R}
