@@ -1,6 +1,6 @@
 # docker build -f deploy/Dockerfile -t raftmap .
 # With RAFTMAP_MEMBERS, as --members in docs/deploy.md, the server creates its data directory.
-FROM rust:1.95-bookworm AS build
+FROM rust:1.100-bookworm AS build
 WORKDIR /src
 COPY . .
 RUN cargo build --release --locked && strip target/release/raftmap

@@ -20,12 +20,12 @@ jobs:
           fetch-depth: 0
       - uses: mamba-org/setup-micromamba@v2
       - uses: actions/setup-go@v5
-        with: {go-version: '1.26', cache: false}
+        with: {go-version: '1.27', cache: false}
       - uses: actions/setup-node@v4
-        with: {node-version: '20'}
+        with: {node-version: '26'}
       - uses: actions/setup-python@v5
-        with: {python-version: '3.11'}
-      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+        with: {python-version: '3.15'}
+      - run: rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt && rustup default 1.100.1
       - name: Let root use the clone
         run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
       # Root installs packages, and injects all kinds of faults.
@@ -48,6 +48,6 @@ jobs:
       # Fault injection builds one of its checkers with Go.
       - uses: actions/setup-go@v5
         if: runner.os == 'Linux'
-        with: {go-version: '1.26', cache: false}
-      - run: rustup toolchain install 1.95.0 --profile minimal --component clippy,rustfmt && rustup default 1.95.0
+        with: {go-version: '1.27', cache: false}
+      - run: rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt && rustup default 1.100.1
       - run: ${{ matrix.script }}

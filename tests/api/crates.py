@@ -11,8 +11,8 @@ from typing import Any
 
 Json = Any
 
-#: The format of Rust 1.95.
-FORMAT_VERSION = 57
+#: The format of Rust 1.100.
+FORMAT_VERSION = 61
 
 
 @dataclass(frozen=True)
@@ -59,7 +59,7 @@ class Crates:
         for crate, content in self.json.items():
             if content["format_version"] != FORMAT_VERSION:
                 raise SystemExit(
-                    f"rustdoc wrote format {content['format_version']}, not {FORMAT_VERSION}: use Rust 1.95"
+                    f"rustdoc wrote format {content['format_version']}, not {FORMAT_VERSION}: use Rust 1.100"
                 )
             for id, summary in content["paths"].items():
                 if summary["crate_id"] == 0 and id in content["index"]:

@@ -112,7 +112,8 @@ async fn kept_bytes(node: &Node, view: VersionedView, stop: CancellationToken) -
     let count = move || {
         let mut rows = view.check(view.rows(&all(), Position::after(compacted))).ok()?;
         rows.try_fold(0, |bytes, row| {
-            Some(bytes + size(&view.check(row).ok()?)).filter(|_| !stop.is_cancelled())
+            let bytes = bytes + size(&view.check(row).ok()?);
+            (!stop.is_cancelled()).then_some(bytes)
         })
     };
     let mut bytes = tokio::task::spawn_blocking(count).await.ok()??;

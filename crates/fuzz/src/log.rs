@@ -27,7 +27,7 @@ pub fn data_directory(bytes: &[u8]) {
     let disk = MemDisk::new(MemDiskOptions::default());
     fill(&disk, !bytes.len().is_multiple_of(CHANGE_BYTES));
     let files: Vec<PathBuf> = disk.files().into_iter().map(|(path, _)| path).collect();
-    for change in bytes.chunks_exact(CHANGE_BYTES) {
+    for change in bytes.as_chunks::<CHANGE_BYTES>().0 {
         let path = &files[usize::from(change[0]) % files.len()];
         let mut content = disk.disk_bytes(path).expect("the file exists");
         let blocks = content.len() / BLOCK_BYTES;

@@ -132,7 +132,7 @@ fn seal(
         part,
     };
     let mut rest_checksum = 0;
-    for (part, block) in (1..count).zip(rest.chunks_exact_mut(BLOCK_BYTES)) {
+    for (part, block) in (1..count).zip(rest.as_chunks_mut::<BLOCK_BYTES>().0) {
         let checksum = header(BlockKind::Continuation, part).seal(block);
         rest_checksum = crc32c::crc32c_append(rest_checksum, &checksum.to_le_bytes());
     }
@@ -241,7 +241,9 @@ impl BatchHeader {
 /// The CRC32C of the checksums of `blocks`, the continuation blocks of a batch.
 pub(crate) fn rest_checksum(blocks: &[u8]) -> u32 {
     blocks
-        .chunks_exact(BLOCK_BYTES)
+        .as_chunks::<BLOCK_BYTES>()
+        .0
+        .iter()
         .fold(0, |sum, block| crc32c::crc32c_append(sum, &checksum(block).to_le_bytes()))
 }
 

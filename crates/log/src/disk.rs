@@ -159,7 +159,7 @@ fn read_readable_blocks<F: DiskFile>(file: &F, buffer: &mut AlignedBuffer, offse
     }
     let blocks = buffer.len() / BLOCK_BYTES;
     let mut unreadable = 0;
-    for (offset, block) in (offset..).step_by(BLOCK_BYTES).zip(buffer.chunks_exact_mut(BLOCK_BYTES)) {
+    for (offset, block) in (offset..).step_by(BLOCK_BYTES).zip(buffer.as_chunks_mut::<BLOCK_BYTES>().0) {
         if let Err(error) = file.read_at(block, offset) {
             unreadable += 1;
             if unreadable == blocks.min(UNREADABLE_BLOCKS_MAX + 1) {

@@ -227,7 +227,7 @@ impl<D: Disk> LogReader<D> {
         let offset = |part: u32| u64::from(span.block_number + part) * BLOCK_BYTES as u64;
         let path = self.shared.folder.segment_path(span.segment);
         segment.file.read_at(&mut self.buffer, offset(first)).map_err(LogError::io("read", &path))?;
-        for (part, block) in (first..=last).zip(self.buffer.chunks_exact(BLOCK_BYTES)) {
+        for (part, block) in (first..=last).zip(self.buffer.as_chunks::<BLOCK_BYTES>().0) {
             let damaged = |reason| {
                 ReadError::Failed(LogError::Damaged { segment: span.segment, offset: offset(part), reason })
             };

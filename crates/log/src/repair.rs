@@ -119,8 +119,9 @@ fn cut_torn<D: Disk>(
     let bytes = segment.len() as u64;
     let (kept, cut) = segment.split_at_mut(block_number as usize * BLOCK_BYTES);
     // Blocks of an earlier use of the file do not belong to the batch.
-    cut.chunks_exact_mut(BLOCK_BYTES).filter(|block| is_old(block, number)).for_each(|block| block.fill(0));
-    let last = cut.chunks_exact(BLOCK_BYTES).rposition(|block| block != [0; BLOCK_BYTES]);
+    let (blocks, _) = cut.as_chunks_mut::<BLOCK_BYTES>();
+    blocks.iter_mut().filter(|block| is_old(*block, number)).for_each(|block| block.fill(0));
+    let last = blocks.iter().rposition(|block| *block != [0; BLOCK_BYTES]);
     let name = format!("{TORN}-{sequence:020}");
     folder.keep_aside(&name, &cut[..last.map_or(0, |last| (last + 1) * BLOCK_BYTES)])?;
     let copies: Vec<String> = folder.aside()?.into_iter().filter(|name| name.starts_with(TORN)).collect();

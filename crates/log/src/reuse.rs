@@ -144,7 +144,7 @@ fn is_intact<D: Disk>(folder: &SegmentFolder<D>, number: u64) -> bool {
         let left = usize::try_from(segment.bytes() - offset).unwrap_or(usize::MAX);
         piece.resize(left.min(PIECE_BYTES));
         let read = read_past_cache(&folder.disk, &path, &segment.file, &mut piece, offset);
-        if read.is_err() || !piece.chunks_exact(BLOCK_BYTES).all(is_intact) {
+        if read.is_err() || !piece.as_chunks::<BLOCK_BYTES>().0.iter().all(|block| is_intact(block)) {
             return false;
         }
         offset += piece.len() as u64;

@@ -116,7 +116,7 @@ impl<D: Disk> Reading<D> {
             }
             Err(_) => {}
         }
-        for (offset, block) in (offset..).step_by(BLOCK_BYTES).zip(part.chunks_exact_mut(BLOCK_BYTES)) {
+        for (offset, block) in (offset..).step_by(BLOCK_BYTES).zip(part.as_chunks_mut::<BLOCK_BYTES>().0) {
             if let Err(error) = file.read_at(block, offset) {
                 self.unreadable += 1;
                 if self.unreadable > UNREADABLE_BLOCKS_MAX {

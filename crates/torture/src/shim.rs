@@ -70,7 +70,11 @@ impl Shim {
         let source = folder.join("shim.c");
         fs::write(&source, SOURCE)?;
         let mut compile = Command::new("cc");
-        compile.args(["-shared", "-fPIC", "-O1", "-o"]).arg(shim.library()).arg(&source).arg("-ldl");
+        compile
+            .args(["-std=gnu23", "-shared", "-fPIC", "-O1", "-o"])
+            .arg(shim.library())
+            .arg(&source)
+            .arg("-ldl");
         let output = compile.output()?;
         if output.status.success() {
             Ok(shim)

@@ -79,7 +79,8 @@ impl Pair {
             return Ok(pair);
         }
         let make = || -> Result<(), Box<dyn std::error::Error>> {
-            let (mut params, key) = (rcgen::CertificateParams::new(hosts)?, rcgen::KeyPair::generate()?);
+            let mut params = rcgen::CertificateParams::new(hosts)?;
+            let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
             params.not_after = (now + Duration::from_secs(u64::from(years) * 365 * 86_400)).into();
             fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
             for (path, text) in

@@ -249,7 +249,7 @@ mod tests {
 
     #[test]
     fn an_unusable_key_is_refused_with_the_flag() {
-        let public = rcgen::KeyPair::generate().unwrap().public_key_pem();
+        let public = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap().public_key_pem();
         for (method, public, expected) in [
             ("none", &*public, "set sign-method"),
             ("HS256", &public, "needs a file with a secret"),

@@ -69,7 +69,9 @@ pub fn owner(local: SocketAddrV4, remote: SocketAddrV4, candidates: &[Pid]) -> O
     let socket = format!("socket:[{inode}]");
     candidates.iter().copied().find(|pid| {
         let descriptors = fs::read_dir(format!("/proc/{pid}/fd")).into_iter().flatten().flatten();
-        descriptors.filter_map(|entry| fs::read_link(entry.path()).ok()).any(|target| target.as_os_str() == &*socket)
+        descriptors
+            .filter_map(|entry| fs::read_link(entry.path()).ok())
+            .any(|target| target.as_os_str() == &*socket)
     })
 }
 

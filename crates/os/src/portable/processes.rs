@@ -28,9 +28,13 @@ pub fn children_and_orphans(variable: &str) -> Vec<(Pid, ProcessState)> {
         (state_of(process), process.environ().iter().any(|it| it == variable))
     });
     let is_orphan = |state: &ProcessState| {
-        state.parent.is_none_or(|parent| parent.is_init() || getsid(Some(Raw::from_raw(parent.as_raw_pid()))) != getsid(None))
+        state.parent.is_none_or(|parent| {
+            parent.is_init() || getsid(Some(Raw::from_raw(parent.as_raw_pid()))) != getsid(None)
+        })
     };
-    let own = all.into_iter().filter(|(_, (state, has_it))| state.parent == Some(getpid()) || *has_it && is_orphan(state));
+    let own = all
+        .into_iter()
+        .filter(|(_, (state, has_it))| state.parent == Some(getpid()) || *has_it && is_orphan(state));
     own.map(|(pid, (state, _))| (pid, state)).collect()
 }
 
@@ -53,14 +57,19 @@ pub fn state(pid: Pid) -> Option<ProcessState> {
 
 /// The CPU time of a process so far.
 pub fn cpu_time(pid: u32) -> Option<Duration> {
-    one(pid, ProcessRefreshKind::nothing().with_cpu(), Process::accumulated_cpu_time).map(Duration::from_millis)
+    one(pid, ProcessRefreshKind::nothing().with_cpu(), Process::accumulated_cpu_time)
+        .map(Duration::from_millis)
 }
 
 pub(super) fn one<T>(pid: u32, facts: ProcessRefreshKind, read: impl Fn(&Process) -> T) -> Option<T> {
     list(ProcessesToUpdate::Some(&[sysinfo::Pid::from_u32(pid)]), facts, read).pop().map(|(_, fact)| fact)
 }
 
-fn list<T>(which: ProcessesToUpdate<'_>, facts: ProcessRefreshKind, read: impl Fn(&Process) -> T) -> Vec<(Pid, T)> {
+fn list<T>(
+    which: ProcessesToUpdate<'_>,
+    facts: ProcessRefreshKind,
+    read: impl Fn(&Process) -> T,
+) -> Vec<(Pid, T)> {
     let Ok(mut system) = System::new() else { return Vec::new() };
     system.refresh_processes_specifics(which, false, facts.without_tasks());
     system.processes().iter().filter_map(|(pid, process)| Some((pid_of(*pid)?, read(process)))).collect()

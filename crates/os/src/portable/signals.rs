@@ -26,7 +26,8 @@ impl Receiver {
     /// Fails if the system does.
     pub fn wait(&self) -> io::Result<(Signal, bool)> {
         let signal = self.0.wait()?;
-        let is_in_foreground = File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()));
+        let is_in_foreground =
+            File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal) == Ok(getpgrp()));
         Ok((signal, is_in_foreground))
     }
 }

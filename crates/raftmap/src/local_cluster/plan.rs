@@ -67,7 +67,7 @@ impl LocalPlan {
     /// Fails if there are not enough free ports.
     pub fn new(program: impl Into<PathBuf>, folder: impl Into<PathBuf>, servers: u8) -> io::Result<Self> {
         let addresses = free_loopback_addresses(3 * usize::from(servers))?;
-        let members = (1..).zip(addresses.chunks_exact(3)).map(|(id, at)| LocalMember::at(NodeId(id), at));
+        let members = (1..).zip(addresses.as_chunks::<3>().0).map(|(id, at)| LocalMember::at(NodeId(id), at));
         Ok(Self {
             program: program.into(),
             folder: folder.into(),

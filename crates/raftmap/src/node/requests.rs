@@ -256,8 +256,7 @@ impl ReadAndWrite for Node {
 
     fn security_of_calls(&self) -> Option<raftmap_client::Security> {
         let Some(files) = &self.shared.tls else {
-            return Some(raftmap_client::Security::Insecure)
-                .filter(|_| !self.shared.identity.has_etcd_trust());
+            return (!self.shared.identity.has_etcd_trust()).then_some(raftmap_client::Security::Insecure);
         };
         // Read each time, because the files may have been renewed.
         let [ca, certificate, key] = [&files.ca, &files.certificate, &files.key].map(std::fs::read);

@@ -60,7 +60,7 @@ impl Node {
         let (mut turn, revision) = self.begin_turn(new_turn_id()?, claim, keys, &[], call(timeout)).await?;
         let (node, id) = (self.clone(), turn.id);
         turn.continuing = Some(AbortOnDropHandle::new(tokio::spawn(async move {
-            for nth in 1.. {
+            for nth in 1..=u32::MAX {
                 sleep(SILENCE_MAX / SIGNS_OF_LIFE).await;
                 if nth == SIGNS_OF_LIFE {
                     warn!(

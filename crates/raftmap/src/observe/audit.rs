@@ -133,7 +133,7 @@ impl Lines {
     /// Queues a line, unless `limit` lines are waiting. Returns whether it was queued.
     fn send(&self, line: String, limit: usize) -> bool {
         let counted = |waiting| (waiting < limit).then_some(waiting + 1);
-        let room = self.waiting.fetch_update(Ordering::Relaxed, Ordering::Relaxed, counted).is_ok();
+        let room = self.waiting.try_update(Ordering::Relaxed, Ordering::Relaxed, counted).is_ok();
         room && self.sender.try_send(line).is_ok()
     }
 }

@@ -41,7 +41,7 @@ impl Arrivals {
             self.enough.notified().await;
             sleep(INTERVAL).await;
             let take = |bytes| (bytes >= BYTES_MIN).then_some(0);
-            if self.unreported.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok() {
+            if self.unreported.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok() {
                 return;
             }
         }

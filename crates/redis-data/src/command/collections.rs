@@ -72,9 +72,8 @@ pub(super) fn parse_multiple_pop<E>(
     let count = match options {
         [] => 1,
         [option, count, rest @ ..] if is(option, "COUNT") => {
-            Some(at_least(1, count, "ERR count should be greater than 0")?)
-                .filter(|_| rest.is_empty())
-                .ok_or(SYNTAX)?
+            let count = at_least(1, count, "ERR count should be greater than 0")?;
+            rest.is_empty().then_some(count).ok_or(SYNTAX)?
         }
         _ => return Err(SYNTAX),
     };

@@ -44,7 +44,7 @@ impl Clock {
             time_us = self.cluster.known_us().map(|now_us| steady(last_us, now_us));
             time_us
         };
-        self.last_us.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update).ok().and(time_us)
+        self.last_us.try_update(Ordering::Relaxed, Ordering::Relaxed, update).ok().and(time_us)
     }
 
     /// The time in seconds and microseconds, if cluster time is known.

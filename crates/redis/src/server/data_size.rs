@@ -98,7 +98,7 @@ impl DataSize {
 
     /// Takes the limit from `load`. If that changes meanwhile, an earlier value does not replace a later one.
     pub(crate) fn load_limit(&self, load: impl Fn() -> u64) {
-        let before = self.limit_bytes.fetch_update(Ordering::SeqCst, Ordering::SeqCst, |_| Some(load()));
+        let before = self.limit_bytes.try_update(Ordering::SeqCst, Ordering::SeqCst, |_| Some(load()));
         if before != Ok(self.limit_bytes()) {
             self.needed.notify_one();
         }

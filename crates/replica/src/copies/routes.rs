@@ -48,7 +48,7 @@ impl Routes {
 
     /// The one or two addresses at which to dial a member. The last is where it counts as running.
     pub fn addresses(&self, id: NodeId, logged: &str) -> Vec<String> {
-        let kept = Some(logged).filter(|_| !self.has_left(id, logged));
+        let kept = (!self.has_left(id, logged)).then_some(logged);
         self.listed_instead(id, logged).into_iter().chain(kept).map(str::to_owned).collect()
     }
 

@@ -17,7 +17,7 @@ pub(super) fn pieces(previous: &[u8], value: &Bytes) -> Option<Vec<Piece>> {
     let head = shared_start(previous, value);
     let tail = shared_end(&previous[head..], &value[head..]);
     let (previous_end, end) = (previous.len() - tail, value.len() - tail);
-    let chunks = previous[head..previous_end].chunks_exact(CHUNK_BYTES);
+    let chunks = previous[head..previous_end].as_chunks::<CHUNK_BYTES>().0.iter().map(|chunk| &chunk[..]);
     let places: HashMap<&[u8], usize> = chunks.zip((head..).step_by(CHUNK_BYTES)).collect();
 
     let mut pieces = vec![Piece { added: Bytes::new(), kept: 0..head }];
@@ -46,7 +46,8 @@ fn equal_count<T: PartialEq>(one: impl Iterator<Item = T>, other: impl Iterator<
 }
 
 fn shared_start(one: &[u8], other: &[u8]) -> usize {
-    let bytes = CHUNK_BYTES * equal_count(one.chunks_exact(CHUNK_BYTES), other.chunks_exact(CHUNK_BYTES));
+    let [ones, others] = [one, other].map(|bytes| bytes.as_chunks::<CHUNK_BYTES>().0.iter());
+    let bytes = CHUNK_BYTES * equal_count(ones, others);
     bytes + equal_count(one[bytes..].iter(), other[bytes..].iter())
 }
 

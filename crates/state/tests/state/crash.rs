@@ -114,7 +114,7 @@ impl Engine for FailingEngine {
 
     fn commit(&self, batch: Vec<RowChange>) -> Result<(), EngineError> {
         let left =
-            self.commits_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+            self.commits_left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         if left.is_err() {
             return Err(EngineError { doing: "commit", source: "the server died".into() });
         }

@@ -81,7 +81,7 @@ async fn follow_leadership(ports: Ports, judge: SharedJudge) {
 async fn keep_writing(ports: Ports, limit: Duration, judge: SharedJudge) {
     let mut connection = ports.connection(Port::Client);
     let value = random_bytes(PROBE_BYTES);
-    for number in 0_u64.. {
+    for number in 0..u64::MAX {
         let key = format!("{KEPT}{}/{}/{number}", ports.host, limit.as_millis());
         let sent = judge.lock().sent(Instant::now());
         if let Ok(Ok(())) = timeout(limit, connection.put(vec![key.clone()], &value)).await {

@@ -92,7 +92,7 @@ impl Network {
     fn add_delay_lines(&mut self, folder: &Path) -> io::Result<()> {
         let (source, program) = (folder.join("delay_line.c"), folder.join("delay_line"));
         fs::write(&source, include_str!("delay_line.c"))?;
-        run(Command::new("cc").args(["-O1", "-o"]).arg(&program).arg(source))?;
+        run(Command::new("cc").args(["-std=gnu23", "-O1", "-o"]).arg(&program).arg(source))?;
         for ping in PINGS_MS {
             run(&mut shell(&format!(
                 "ip tuntap add dev line-{ping} mode tun

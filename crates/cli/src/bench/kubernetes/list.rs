@@ -44,7 +44,7 @@ impl List {
             list(&servers, &prefix, request, |_| pods += 1).await?;
             lists.record(sent.elapsed());
         }
-        let pods = pods / self.lists.get();
+        let pods = pods / self.lists;
         let mut report = Report::default();
         report.add(
             format!("list of {pods} pods in pages of {}: {}", self.limit, percentiles(&lists)),

@@ -16,7 +16,7 @@ use crate::io::text::read_line;
 pub(crate) const COLUMNS: [&str; 7] =
     ["key", "key_base64", "key_hex", "value", "value_base64", "value_hex", "expires_at_ms"];
 
-const SEPARATORS: [u8; 3] = [b'\t', b';', b','];
+const SEPARATORS: [u8; 3] = *b"\t;,";
 
 /// The column names are looked for in this many rows, below a title.
 const TITLE_ROWS_MAX: usize = 10;

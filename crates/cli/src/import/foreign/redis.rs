@@ -29,8 +29,8 @@ pub(super) fn convert_csv(
         if fields.len() % 2 != 0 {
             return Err(invalid("it must have a value after each key, as HGETALL returns"));
         }
-        for pair in fields.chunks_exact(2) {
-            output.write(0, &entry(&pair[0], &pair[1]))?;
+        for [key, value] in fields.as_chunks().0 {
+            output.write(0, &entry(key, value))?;
         }
     }
     Ok(())

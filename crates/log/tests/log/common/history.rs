@@ -74,7 +74,8 @@ impl Writer {
         let mut write = Write { id: WriteId(self.id), ..Write::default() };
         if self.id == 1 || rng.u8(..6) == 0 {
             self.hard_state.term.0 += 1;
-            self.hard_state.vote = Some(NodeId(rng.u64(1..4))).filter(|_| rng.bool());
+            let candidate = NodeId(rng.u64(1..4));
+            self.hard_state.vote = rng.bool().then_some(candidate);
             write.hard_state = Some(self.hard_state);
         }
         let (first, mut last) = (self.log.position().index.0, self.log.last().index.0);

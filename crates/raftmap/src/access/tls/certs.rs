@@ -104,7 +104,7 @@ impl Authority {
     /// # Errors
     /// Fails if the cryptographic library fails.
     pub fn generate(cluster: ClusterName) -> Result<Self, CertsError> {
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let pem = authority_params(&cluster).self_signed(&key)?.pem();
         Ok(Self::of_key(cluster, pem, key))
     }
@@ -203,7 +203,7 @@ impl Authority {
         let identity = Identity { cluster: self.cluster.clone(), role: role.clone() };
         params.subject_alt_names.push(SanType::URI(identity.to_string().try_into()?));
 
-        let key = KeyPair::generate()?;
+        let key = new_key()?;
         let certificate_pem = params.signed_by(&key, &self.issuer)?.pem();
         Ok(Pair { certificate_pem, key_pem: key.serialize_pem() })
     }
@@ -292,6 +292,11 @@ fn create(path: &Path, content: &str, mode: u32) -> Result<(), CertsError> {
     })
 }
 
+/// rcgen's default, P-384, makes handshakes several times as costly.
+fn new_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+}
+
 #[cfg(test)]
 mod tests {
     use std::os::unix::fs::PermissionsExt;
@@ -306,6 +311,13 @@ mod tests {
 
     fn leaf(pair: &Pair) -> CertificateDer<'static> {
         CertificateDer::from_pem_slice(pair.certificate_pem.as_bytes()).unwrap()
+    }
+
+    #[test]
+    fn keys_are_on_the_curve_p_256() {
+        let authority = Authority::generate(cluster()).unwrap();
+        let pair = authority.issue(&Role::Node(NodeId(1)), &["::1".to_owned()], LIFETIME).unwrap();
+        assert!(KeyPair::from_pem(&pair.key_pem).unwrap().is_compatible(&rcgen::PKCS_ECDSA_P256_SHA256));
     }
 
     #[test]

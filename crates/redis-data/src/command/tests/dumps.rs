@@ -49,9 +49,7 @@ impl Database {
         for key in all.chunk_by(|_, next| next.revision.0 == 0).filter(|key| !is_timer(&key[0].key)) {
             let mut rows = CopiedRows::new(Cursor::new(Vec::new()));
             key[1..].iter().for_each(|page| rows.push(&page.value).unwrap());
-            records
-                .add((0, &key[0].key), (&key[0].value, Some(rows).filter(|_| key.len() > 1)), None)
-                .unwrap();
+            records.add((0, &key[0].key), (&key[0].value, (key.len() > 1).then_some(rows)), None).unwrap();
         }
         let (written, mut file) = (records.written(), Vec::new());
         frame(written.version, &records.into_inner()[..], |bytes| {

@@ -39,7 +39,8 @@ impl Outgoing {
 
     /// Sends an encoded request. Returns where its answer arrives, unless the server is late.
     pub(super) fn send(&mut self, request: Vec<u8>) -> Option<oneshot::Receiver<Answer>> {
-        Some(self.send_patiently(request)).filter(|_| !self.is_late())
+        let answer = self.send_patiently(request);
+        (!self.is_late()).then_some(answer)
     }
 
     /// Like [`Self::send`], for a request that no client waits for.

@@ -24,7 +24,7 @@ impl Power {
 
     /// Counts a change, or fails.
     pub(in crate::engine) fn spend(&self) -> io::Result<()> {
-        let left = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        let left = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         left.map(drop).map_err(|_| io::Error::other("the simulated power failed"))
     }
 
@@ -104,7 +104,7 @@ impl MemoryFolder {
 
     fn take_descriptor(&self) -> io::Result<()> {
         let refuse = || {
-            self.refused_opens.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
+            self.refused_opens.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1))
         };
         retry(|| if refuse().is_ok() { Err(Errno::MFILE.into()) } else { Ok(()) })
     }

@@ -86,7 +86,7 @@ impl ConnectionLimit {
             return Err(LimitReached::Address(self.limit_each));
         }
         let take_file =
-            || SHARED_FILES.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1));
+            || SHARED_FILES.try_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1));
         if counts.total >= self.own_files && take_file().is_err() {
             return Err(LimitReached::Files(counts.total));
         }

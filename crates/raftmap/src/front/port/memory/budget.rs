@@ -211,7 +211,7 @@ impl Reservation {
             limit = limit.min(total.saturating_add(self.bytes().max(budget.limit / SHORT_DIVISOR)));
         }
         let within = |held: usize| held.checked_add(bytes).filter(|held| *held <= limit);
-        while budget.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, within).is_err() {
+        while budget.held.try_update(Ordering::Relaxed, Ordering::Relaxed, within).is_err() {
             if total > limit || !budget.reclaim() {
                 let reason = "this server's memory for requests and responses is full";
                 return Err(Failure::not_applied(Code::Overloaded, reason).over_limit(budget.limit as u64));
@@ -286,7 +286,7 @@ impl Reservation {
     /// Releases `bytes` of the reservation, or what is left of it after it gave way.
     pub(crate) fn shrink(&self, bytes: usize) {
         let less = |held: usize| Some(held.saturating_sub(bytes));
-        let (Ok(held) | Err(held)) = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        let (Ok(held) | Err(held)) = self.bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, less);
         self.budget.release(held.min(bytes));
     }
 }

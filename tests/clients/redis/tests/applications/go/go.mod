@@ -1,7 +1,7 @@
 module raftmap/application
 
-go 1.26.0
+go 1.27.0
 
-require github.com/valkey-io/valkey-go v1.0.80
+require github.com/valkey-io/valkey-go v1.0.81
 
-require golang.org/x/sys v0.50.0 // indirect
+require golang.org/x/sys v0.51.0 // indirect
