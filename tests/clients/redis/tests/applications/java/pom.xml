@@ -4,6 +4,18 @@
   <groupId>raftmap</groupId>
   <artifactId>redis-applications</artifactId>
   <version>0</version>
+  <!-- Lettuce needs a later Netty than the one that Redisson asks for. -->
+  <dependencyManagement>
+    <dependencies>
+      <dependency>
+        <groupId>io.netty</groupId>
+        <artifactId>netty-bom</artifactId>
+        <version>4.2.17.Final</version>
+        <type>pom</type>
+        <scope>import</scope>
+      </dependency>
+    </dependencies>
+  </dependencyManagement>
   <dependencies>
     <!-- Version 4.7 retries a script on the connection that has loaded it, and would not notice a balancer. -->
     <dependency>
