@@ -25,7 +25,7 @@ struct Running<'a> {
 }
 
 /// Commands on the pages that other packages provide.
-const TOOLS: [&str; 5] = ["curl", "etcdctl", "openssl", "redis-cli", "redis-server"];
+const TOOLS: [&str; 6] = ["curl", "etcdctl", "etcdutl", "openssl", "redis-cli", "redis-server"];
 
 #[test]
 #[ignore = "needs a cluster for each page, and the demo"]

@@ -90,14 +90,18 @@ pub(super) fn run(
 fn identity(wal: &Wal, contents: &Contents, is_forced: bool) -> io::Result<Identity> {
     let refuse =
         |reason: &str| Err(io::Error::other(format!("{reason}; nothing was changed; {BY_SNAPSHOT}")));
-    let Some(own) =
-        wal.metadata.as_ref().filter(|own| contents.members.iter().any(|member| member.id == own.node_id))
-    else {
+    let own =
+        wal.metadata.as_ref().filter(|own| contents.members.iter().any(|member| member.id == own.node_id));
+    let restored = wal.restored_members();
+    // These versions leave the members of the snapshot in the database.
+    if restored.is_some_and(|count| own.is_none() || count != contents.members.len() as u64) {
+        return refuse("it was restored by a version of etcd before 3.5");
+    }
+    let Some(own) = own else {
         return refuse("etcd's log and its database are not those of one member");
     };
-    match wal.restored_members() {
-        Some(count) if count == contents.members.len() as u64 => {}
-        Some(_) => return refuse("it was restored by a version of etcd before 3.5"),
+    match restored {
+        Some(_) => {}
         None if contents.members.len() > 1 && !is_forced => {
             return refuse("it is from a member of an etcd cluster, and may lack what other members have");
         }
