@@ -1,43 +1,63 @@
 //! The memory allocator, and its settings for a server.
 
 use std::env;
-use std::os::unix::process::CommandExt;
+use std::ffi::c_long;
 use std::path::Path;
-use std::process::Command;
+
+use mimalloc::sys::{mi_option_allow_thp, mi_option_arena_purge_mult, mi_option_purge_delay};
 
 /// Memory is often freed on another thread than the one that allocated it. glibc's allocator takes a lock for that.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// By default, the allocator keeps freed memory for a second. That is faster, but under load it can hold about as much
-/// again as the server uses.
-fn frugal_settings(limit_bytes: usize) -> &'static [(&'static str, &'static str)] {
+/// How long the allocator keeps freed memory. A second is faster than less, but under load it can then hold about as
+/// much again as the server uses.
+fn purge_delay_ms(limit_bytes: usize) -> c_long {
     match limit_bytes >> 20 {
-        ..768 => &[("MIMALLOC_PURGE_DELAY", "0")],
-        768..2048 => &[("MIMALLOC_PURGE_DELAY", "20")],
-        _ => &[],
+        ..768 => 0,
+        768..2048 => 20,
+        _ => 1000,
     }
 }
 
-/// If this is a server with little memory, replaces the process by one with the frugal settings that the user has not
-/// set otherwise. The allocator reads them before `main`, and changing them later would need unsafe code.
-///
-/// Call it before anything is read from a pipe.
+/// If this is a server, fits the allocator to its memory.
 pub(crate) fn adapt_to_memory() {
-    let is_server = env::args_os().take(2).any(|word| Path::new(&word).ends_with("etcd") || word == "serve");
-    if !is_server {
-        return;
+    if env::args_os().take(2).any(|word| Path::new(&word).ends_with("etcd") || word == "serve") {
+        // Under the load of Kubernetes, huge pages take a quarter more memory, and the rates are the same.
+        raftmap_os::memory::refuse_huge_pages();
+        configure(raftmap::memory::limit_bytes(), |variable| env::var_os(variable).is_some());
     }
-    // Under the load of Kubernetes, huge pages take a quarter more memory, and the rates are the same.
-    raftmap_os::memory::refuse_huge_pages();
-    let settings = frugal_settings(raftmap::memory::limit_bytes());
-    let missing: Vec<_> = settings.iter().copied().filter(|(name, _)| env::var_os(name).is_none()).collect();
-    if missing.is_empty() {
-        return;
+}
+
+/// Leaves the options alone whose variable the user has set.
+fn configure(limit_bytes: usize, is_set: impl Fn(&str) -> bool) {
+    for (variable, option, value) in [
+        ("MIMALLOC_PURGE_DELAY", mi_option_purge_delay, purge_delay_ms(limit_bytes)),
+        // It multiplies that delay.
+        ("MIMALLOC_ARENA_PURGE_MULT", mi_option_arena_purge_mult, 1),
+        // Otherwise, only whole ranges of 2 MiB would be returned.
+        ("MIMALLOC_ALLOW_THP", mi_option_allow_thp, 0),
+    ] {
+        if !is_set(variable) {
+            mimalloc::option_set(option, value);
+        }
     }
-    let mut arguments = env::args_os();
-    if let (Ok(program), Some(name)) = (env::current_exe(), arguments.next()) {
-        // The server also works with the defaults.
-        let _failed = Command::new(program).arg0(name).args(arguments).envs(missing).exec();
+}
+
+#[cfg(test)]
+mod tests {
+    use mimalloc::option_get;
+
+    use super::*;
+
+    #[test]
+    fn with_less_memory_freed_memory_is_returned_sooner_unless_the_user_decides() {
+        let delay_ms = |mib: usize, is_set| {
+            configure(mib << 20, |_| is_set);
+            option_get(mi_option_purge_delay) * option_get(mi_option_arena_purge_mult)
+        };
+        assert_eq!([512, 1024, 4096].map(|mib| delay_ms(mib, false)), [0, 20, 1000]);
+        assert_eq!(delay_ms(512, true), 1000);
+        assert_eq!(option_get(mi_option_allow_thp), 0);
     }
 }

@@ -1,7 +1,7 @@
 //! The commands that run a server: `serve` for production, and `dev` for development.
 //!
 //! `settings` combines options, environment and file, and the command `config` checks the result. `allocator` adapts
-//! the memory allocator to a small machine.
+//! the memory allocator to the memory of the machine.
 
 pub(crate) mod allocator;
 pub(crate) mod config;

@@ -44,40 +44,23 @@ fn snapshot_requests(world: &World, id: NodeId, mark: usize) -> usize {
     world.log_since(id, mark).matches(SNAPSHOT_REQUESTED).count()
 }
 
+#[cfg(all(target_os = "linux", not(feature = "portable")))]
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs root"]
-async fn only_a_server_with_little_memory_makes_its_allocator_return_memory_at_once() {
+async fn a_server_has_no_huge_pages() {
     let mut world = World::create_with(1, |_| {}).await;
-    let (id, meminfo) = (world.ids()[0], world.path("meminfo"));
-    for (mib, is_frugal) in [(512, true), (1024, false)] {
-        std::fs::write(&meminfo, format!("MemTotal: {} kB\n", mib << 10)).unwrap();
-        let with_memory = |command: &mut std::process::Command| {
-            let mut wrapped = std::process::Command::new("unshare");
-            wrapped
-                .args(["--mount", "sh", "-c", r#"mount --bind "$0" /proc/meminfo && exec "$@""#])
-                .arg(&meminfo);
-            wrapped.arg(command.get_program()).args(command.get_args());
-            *command = wrapped;
-        };
-        world.spawn(id, with_memory).unwrap();
-        world.wait_ready(id).await.unwrap();
-        let status = std::fs::read_to_string(format!("/proc/{}/status", world.pid(id).unwrap())).unwrap();
-        let variables = std::fs::read_to_string(format!("/proc/{}/environ", world.pid(id).unwrap())).unwrap();
-        assert_eq!(variables.contains("MIMALLOC_PURGE_DELAY=0"), is_frugal);
-        assert!(cfg!(feature = "portable") || status.contains("THP_enabled:\t0"), "{status}");
-        world.stop(id).await.unwrap();
-    }
+    let id = world.ids()[0];
+    world.start_changed(&[id], |_, _| {}).await;
+    let status = std::fs::read_to_string(format!("/proc/{}/status", world.pid(id).unwrap())).unwrap();
+    assert!(status.contains("THP_enabled:\t0"), "{status}");
 }
 
 /// It receives entries faster than it applies them.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: large sizes"]
 async fn a_server_catches_up_in_about_as_much_memory_as_the_others_use() {
-    // By default, the allocator keeps freed memory for a second, so the peak would depend on the speed of the machine.
+    // With much memory, a server keeps what it frees for a second, so the peak would depend on the speed of the machine.
     let exact = |_, command: &mut std::process::Command| {
-        command
-            .args(["--log-mib", "2048"])
-            .envs([("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE_DELAY", "0")]);
+        command.args(["--log-mib", "2048"]).env("MIMALLOC_PURGE_DELAY", "0");
     };
     let mut world = World::create(|_| {}).await;
     world.start_changed(&world.ids(), exact).await;
