@@ -106,6 +106,7 @@ class Client(Configured):
           array, and at most one an object, so pass a `TypeAdapter` for a union of models. A stored `None` differs from
           a missing key.
         - `Any`, for any JSON.
+        - Aliases from `type` statements, unless they have parameters or contain themselves.
 
         A read skips the fields that its type does not know, unless a model forbids them. Updates and transactions keep
         these fields, or raise `ValueError` if they cannot.

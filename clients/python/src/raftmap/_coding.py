@@ -51,8 +51,8 @@ class Coding(Generic[K, V]):
         if not isinstance(name, str):
             raise TypeError(f"the name of a map must be a str, not {type(name).__name__}")
         self.keys: Keys[K] = Keys(name, keys)
-        self.name, self.values = name, values
-        self._codec: Codec[V] = _codec_of(unaliased(values))
+        self.name, self.values = name, unaliased(values)
+        self._codec: Codec[V] = _codec_of(self.values)
         #: Whether the values are any integers, stored as the digits that the servers can add to.
         self.has_integers = isinstance(self._codec, Json) and self._codec.has_integers
 

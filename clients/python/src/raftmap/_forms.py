@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import operator
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeAliasType
+from typing import Any, NamedTuple, TypeAliasType, get_args, get_origin
 
 Convert = Callable[[Any], Any]
 
@@ -100,8 +101,19 @@ def _reads(form: Form, stored: Any) -> bool:
     return True
 
 
-def unaliased(kind: Any) -> Any:
-    """The type that the name from a `type` statement stands for."""
-    while isinstance(kind, TypeAliasType) and not kind.__type_params__:
-        kind = kind.__value__
-    return kind
+def unaliased(kind: Any, outer: tuple[TypeAliasType, ...] = ()) -> Any:
+    """The same type without the names from `type` statements. It does not look into classes."""
+    origin, arguments = get_origin(kind) or kind, get_args(kind)
+    if not isinstance(origin, TypeAliasType):
+        plain = tuple(unaliased(argument, outer) for argument in arguments)
+        if all(map(operator.is_, plain, arguments, strict=True)):
+            return kind
+        return origin[plain if len(plain) > 1 else plain[0]]
+    if origin.__type_params__:
+        raise unsupported(origin, "the alias has type parameters")
+    if origin in outer:
+        raise unsupported(origin, "the alias contains itself, which only a class can")
+    try:
+        return unaliased(origin.__value__, (*outer, origin))
+    except NameError as error:
+        raise unsupported(origin, f"its type is unknown ({error})") from None

@@ -16,7 +16,6 @@ from typing import (
     NotRequired,
     ReadOnly,
     Required,
-    TypeAliasType,
     Union,
     get_args,
     get_origin,
@@ -24,7 +23,7 @@ from typing import (
 )
 
 from . import _pydantic, _scalars
-from ._forms import Convert, Form, Mismatch, expected, union, unsupported
+from ._forms import Convert, Form, Mismatch, expected, unaliased, union, unsupported
 from ._scalars import PLAIN, ExactFloat, finite
 
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circular=False)
@@ -77,11 +76,10 @@ class _Forms:
 
     def __init__(self) -> None:
         self._classes: dict[type, Form] = {}
-        #: Those whose forms are being built, since the innermost class.
-        self._aliases: list[TypeAliasType] = []
         self.has_decimals = False
 
     def of(self, kind: Any) -> Form:
+        kind = unaliased(kind)
         origin, arguments = get_origin(kind) or kind, get_args(kind)
         if kind is Any:
             return _ANY
@@ -89,8 +87,6 @@ class _Forms:
             return PLAIN[kind or NoneType]
         if origin in _QUALIFIERS:
             return self.of(arguments[0])
-        if isinstance(origin, TypeAliasType):
-            return self._of_alias(origin)
         if hasattr(kind, "__supertype__"):
             return self.of(kind.__supertype__)
         if origin is Literal and all(type(choice) in (NoneType, bool, int, str) for choice in arguments):
@@ -117,21 +113,8 @@ class _Forms:
             if form := _scalars.of_class(kind):
                 return form
             if dataclasses.is_dataclass(kind) or _is_typed_dict(kind) or _is_named_tuple(kind):
-                outer_aliases, self._aliases = self._aliases, []
-                form = self._classes.get(kind) or self._of_class(kind)
-                self._aliases = outer_aliases
-                return form
+                return self._classes.get(kind) or self._of_class(kind)
         raise unsupported(kind, "JSON cannot hold it")
-
-    def _of_alias(self, alias: TypeAliasType) -> Form:
-        if alias.__type_params__:
-            raise unsupported(alias, "the alias has type parameters")
-        if alias in self._aliases:
-            raise unsupported(alias, "the alias contains itself, which only a class can")
-        self._aliases.append(alias)
-        form = self.of(alias.__value__)
-        self._aliases.pop()
-        return form
 
     def _of_dict(self, kind: Any, keys: Any, values: Any) -> Form:
         key, item = self.of(keys), self.of(values)
