@@ -26,6 +26,8 @@ jobs:
       - uses: actions/setup-python@v5
         with: {python-version: '3.15'}
       - run: rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt && rustup default 1.100.1
+      - name: Choose a compiler for C23
+        run: sudo ln -sf gcc-14 /usr/bin/cc
       - name: Let root use the clone
         run: sudo git config --system --add safe.directory "$GITHUB_WORKSPACE"
       # Root installs packages, and injects all kinds of faults.
@@ -50,4 +52,7 @@ jobs:
         if: runner.os == 'Linux'
         with: {go-version: '1.27', cache: false}
       - run: rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt && rustup default 1.100.1
+      - name: Choose a compiler for C23
+        if: runner.os == 'Linux'
+        run: sudo ln -sf gcc-14 /usr/bin/cc
       - run: ${{ matrix.script }}
