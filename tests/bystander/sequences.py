@@ -37,7 +37,9 @@ async def _begin_turn(call: RpcCall, actor: Actor, ttl_ms: int = 0) -> int:
     """0 if the program does not know the call."""
     wire = await call.open(actor.own)
     await actor.shared.call("Map/Put", map=actor.user.map, entries=[{"key": actor.key(), "ttl_ms": ttl_ms}])
-    [reply] = await wire.exchange(call.request(actor))
+    exchange = wire.exchange(call.request(actor))
+    # No other trial has its keys. Only a turn for a key that is overdue may have to wait for others.
+    [reply] = await (exchange if ttl_ms else actor.clock.promptly("a turn", exchange, actor.findings.append))
     actor.check_recipe(reply)
     if actor.is_call_unknown:
         return 0

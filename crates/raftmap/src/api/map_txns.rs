@@ -6,7 +6,7 @@ use std::panic::AssertUnwindSafe;
 use raftmap_state::internal::check_then_headers;
 use raftmap_state::validate::{InvalidRequest, RequestLimits};
 use raftmap_state::{
-    Claim, Get, GetAnswer, MapName, MapRange, MapTxn, RangeCondition, RangeSummary, SessionTag, TurnId,
+    Get, GetAnswer, MapName, MapRange, MapTxn, RangeCondition, RangeSummary, SessionTag, TurnId,
 };
 
 /// Reads keys and the summaries of ranges in several maps, linearizably and at one revision.
@@ -39,13 +39,13 @@ pub struct MultiGetAnswer {
     pub(crate) turn: Option<ClientTurn>,
 }
 
-/// The turn that a [`MultiGet`] waits for.
+/// The turn that a [`MultiGet`] waits for. Without keys or ranges, the get takes none.
 #[derive(Debug, Default)]
 pub struct WantedTurn {
     /// `None`: the server chooses it.
     pub(crate) id: Option<TurnId>,
-    /// Without keys, the get takes no turn. The node finds out when they expire.
-    pub(crate) claim: Claim,
+    pub(crate) read: Vec<(MapName, Get)>,
+    pub(crate) written: Vec<(MapName, Get)>,
     /// The ranges that it reads.
     pub(crate) ranges: Vec<MapRange>,
 }
@@ -78,7 +78,7 @@ impl TurnRequest {
             get.keys.retain(|key| may_write(map, key));
         }
         ranges.retain(may_write_range);
-        WantedTurn { id, claim: Claim::of_transaction(&read, &ranges, &written), ranges }
+        WantedTurn { id, read, written, ranges }
     }
 }
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftmap_replica::RequestKind;
 use raftmap_state::{
-    Commit, Get, LEVEL_OF_MAP_TXNS, LEVEL_OF_RANGE_TXNS, MapName, Turn, TurnStep, TxnAnswer,
+    Claim, Commit, Get, LEVEL_OF_CLAIMS, LEVEL_OF_MAP_TXNS, LEVEL_OF_RANGE_TXNS, MapName, Turn, TurnStep,
+    TxnAnswer,
 };
 
 use super::Node;
@@ -26,10 +27,10 @@ impl Node {
     pub(super) async fn get_from_maps(
         &self,
         get: MultiGet,
-        WantedTurn { id, claim, ranges }: WantedTurn,
+        WantedTurn { id, mut read, mut written, ranges }: WantedTurn,
         call: Call,
     ) -> Result<MultiGetAnswer, Failure> {
-        if claim.read.is_empty() && claim.written.is_empty() {
+        if ranges.is_empty() && keys_of(&read).chain(keys_of(&written)).next().is_none() {
             return self.read_from_maps(get, ReadOptions::default(), call).await;
         }
         // Otherwise only its commit would be refused.
@@ -38,8 +39,12 @@ impl Node {
         }
         self.check_level(LEVEL_OF_MAP_TXNS, TOO_OLD, &call).await?;
         let id = id.map_or_else(new_turn_id, Ok)?;
-        let keys = keys_of(&get.gets).filter(|(map, key)| claim.read.has(map, key));
-        let keys = keys.map(|(map, key)| (map.clone(), key.clone())).collect();
+        if self.feature_level() < LEVEL_OF_CLAIMS {
+            // Such a turn holds all its keys, and would join the ranges that stand for the written ones.
+            read.append(&mut written);
+        }
+        let claim = Claim::of_transaction(&read, &ranges, &written);
+        let keys = keys_of(&read).map(|(map, key)| (map.clone(), key.clone())).collect();
         // On this code, clients make their next attempt longer, so that it reaches the front of a long queue.
         let late =
             || Failure::not_applied(Code::Deadline, "other transactions had their turn for these keys");

@@ -265,3 +265,21 @@ async fn a_write_passes_a_queue_of_turns_that_is_longer_than_an_attempt() {
         () = write => {}
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_turn_for_a_range_and_one_for_a_key_outside_of_it_run_at_once() {
+    let (_folder, _node, address) = node().await;
+    let of_key = ("Transactions/Hold", json!({"maps": [{"keys": [A]}]}));
+    // From `b` on.
+    let of_range = ("Turns/Take", json!({"turn": 7, "maps": [{"ranges": [{"start": "Yg=="}]}]}));
+    for (map, turns) in [("key-first", [&of_key, &of_range]), ("range-first", [&of_range, &of_key])] {
+        let (mut connection, began) = (Connection::to(&address).await, Instant::now());
+        for (call, request) in turns {
+            let mut request = request.clone();
+            request["maps"][0]["map"] = map.into();
+            let (status, response) = connection.call(call, request).await;
+            assert!(status == 200 && response["turn"].is_string(), "{response}");
+        }
+        assert!(began.elapsed() < BEFORE_TIMER, "{map}");
+    }
+}

@@ -63,14 +63,17 @@ impl Claim {
         Self { written: scope.clone(), read: scope, expiring }
     }
 
-    /// The claim of a transaction over several maps, without its expiry times.
+    /// The claim of a transaction over several maps, without its expiry times. With written keys, it needs
+    /// [`crate::LEVEL_OF_CLAIMS`].
     pub fn of_transaction(read: &[(MapName, Get)], ranges: &[MapRange], written: &[(MapName, Get)]) -> Self {
         let mut claim = Self::default();
         claim.read.add_ranges(ranges);
         read.iter().for_each(|(map, get)| claim.read.add_keys(map, &get.keys));
+        let bound_bytes = written.iter().flat_map(|(_, get)| &get.keys).map(|key| 2 * key.len() + 1);
+        let is_small = bound_bytes.sum::<usize>() <= Scope::RANGE_BYTES_MAX;
         for (map, Get { keys }) in written {
-            if ranges.iter().any(|it| it.map == *map) {
-                // As hashes, they could be in any range, so turns for other ranges of the map would have to wait.
+            if is_small || ranges.iter().any(|it| it.map == *map) {
+                // As hashes, they could be in any range, so all turns with a range of the map would have to wait.
                 let range_of = |key: &Bytes| MapRange {
                     map: map.clone(),
                     range: KeyRange { start: key.clone(), end: [&key[..], &[0]].concat().into() },
@@ -303,11 +306,6 @@ impl Scope {
         self.0.iter().map(|part| &part.map)
     }
 
-    /// Whether it has this key.
-    pub fn has(&self, map: &MapName, key: &[u8]) -> bool {
-        self.of(map).is_some_and(|part| part.has_hash(key_hash(map, key)) || part.has_in_range(key))
-    }
-
     /// Adds single keys.
     pub fn add_keys<'a>(&mut self, map: &MapName, keys: impl IntoIterator<Item = &'a Bytes>) {
         let mut hashes = keys.into_iter().map(|key| key_hash(map, key)).take(Self::KEYS_MAX + 1).peekable();
@@ -483,5 +481,21 @@ mod tests {
         };
         assert!(!claim("hall", "price").may_collide(&claim("loft", "price")));
         assert!(claim("hall", "loft").may_collide(&claim("loft", "price")));
+    }
+
+    #[test]
+    fn a_turn_without_ranges_collides_only_with_the_ranges_that_have_its_keys() {
+        let of_keys = |keys: Vec<Bytes>| {
+            let keys = [(MapName::default(), Get { keys })];
+            Claim::of_transaction(&keys, &[], &keys)
+        };
+        let of_range = Claim { read: separate(&[("b", "c")]), ..Claim::default() };
+        assert!(!of_keys(vec!["a".into(), "c".into()]).may_collide(&of_range));
+        assert!(of_keys(vec!["a".into(), "bb".into()]).may_collide(&of_range));
+
+        // Many keys stay apart from other keys, and their claim stays small.
+        let many = of_keys((0..1000).map(|nth| format!("{:0100}", 2 * nth).into()).collect());
+        assert!(!many.may_collide(&of_keys(vec![format!("{:0100}", 1).into()])));
+        assert_eq!(many.written.bytes(), 8000);
     }
 }
