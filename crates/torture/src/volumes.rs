@@ -137,14 +137,22 @@ impl Volumes {
     /// Returns an error if a command fails.
     pub(crate) fn fill(&self, id: NodeId, free_bytes: u64) -> io::Result<()> {
         let dir = self.dir(id)?;
-        let space = rustix::fs::statvfs(dir)?;
-        let bytes = (space.f_bavail * space.f_frsize).saturating_sub(free_bytes);
-        if bytes == 0 {
-            return Ok(());
+        let excess_blocks = || {
+            let space = rustix::fs::statvfs(dir)?;
+            io::Result::Ok((space.f_bavail.saturating_sub(free_bytes / space.f_frsize), space.f_frsize))
+        };
+        // In halves, because XFS refuses a large allocation that would leave only a MiB.
+        while let (blocks @ 1.., block_bytes) = excess_blocks()? {
+            let filled = fs::metadata(dir.join(FILLER)).map_or(0, |file| file.len());
+            let range =
+                [format!("--offset={filled}"), format!("--length={}", blocks.div_ceil(2) * block_bytes)];
+            let allocated = run(Command::new("fallocate").args(range).arg(dir.join(FILLER)));
+            // The server may have taken the rest meanwhile.
+            if allocated.is_err() && excess_blocks()?.0 > 0 {
+                return allocated;
+            }
         }
-        let filled = fs::metadata(dir.join(FILLER)).map_or(0, |file| file.len());
-        let range = [format!("--offset={filled}"), format!("--length={bytes}")];
-        run(Command::new("fallocate").args(range).arg(dir.join(FILLER)))
+        Ok(())
     }
 
     /// Frees the space that [`Self::fill`] took.
