@@ -24,7 +24,11 @@ use self::slots::{Context, Neighbours};
 use self::timeline::Timeline;
 use self::unknown::Unknowns;
 
-/// Checks a history in at most `steps_max` steps.
+/// The longest chain of a short search, and the part of the steps that each such search gets.
+const SHORT_CHAIN_MAX: u32 = 2;
+const SHORT_STEPS_DIVISOR: u64 = 100;
+
+/// Checks a history. No search takes more than `steps_max` steps.
 pub(crate) fn check(program: &Program, steps_max: u64) -> Finding {
     try_check(program, steps_max).unwrap_or_else(Finding::NotLinearizable)
 }
@@ -33,7 +37,7 @@ fn try_check(program: &Program, steps_max: u64) -> Result<Finding, Contradiction
     let timeline = Timeline::new(program)?;
     let unknowns = Unknowns::new(program, &timeline)?;
     let neighbours = Neighbours::new(program, &timeline);
-    let search = |every_slot| {
+    let search = |every_slot, steps_max, chain_max| {
         let context = Context {
             program,
             timeline: &timeline,
@@ -41,9 +45,16 @@ fn try_check(program: &Program, steps_max: u64) -> Result<Finding, Contradiction
             neighbours: &neighbours,
             every_slot,
         };
-        Search::new(context, steps_max).run()
+        Search::new(context, steps_max, chain_max).run()
     };
-    let first = search(false);
+    // The full search can get lost in long chains while a short one would do. Only the success of a short search proves
+    // anything.
+    for chain_max in 0..=SHORT_CHAIN_MAX {
+        if let Finding::Linearizable = search(false, steps_max / SHORT_STEPS_DIVISOR, chain_max).finding {
+            return Ok(Finding::Linearizable);
+        }
+    }
+    let first = search(false, steps_max, u32::MAX);
     // The first search tries only one of several equivalent slots. That can fail if several writes compete for them.
-    if first.must_try_every_slot { Ok(search(true).finding) } else { Ok(first.finding) }
+    if first.must_try_every_slot { Ok(search(true, steps_max, u32::MAX).finding) } else { Ok(first.finding) }
 }

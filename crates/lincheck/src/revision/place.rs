@@ -5,6 +5,8 @@
 //! between the last known write to the key and the response, the highest slot first. It tries only one of several
 //! equivalent slots. If nothing is left to try, the search returns to the latest choice that contributed to the
 //! conflict (conflict-directed backjumping: Prosser 1993).
+//!
+//! A chosen write can cause a conflict itself, which a further write resolves, and so on. Such a *chain* can be limited.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -59,6 +61,8 @@ struct Choice {
     taken: Option<Placement>,
     /// Earlier choices that contributed to the conflict.
     causes: BTreeSet<usize>,
+    /// The length of the chain of chosen writes that has caused the conflict.
+    chain: u32,
 }
 
 /// The next step of the search.
@@ -85,6 +89,7 @@ pub(super) struct Search<'a> {
     /// Whether two chosen writes may have competed for a slot.
     slots_contested: bool,
     steps_max: u64,
+    chain_max: u32,
 }
 
 /// The result of a search.
@@ -95,7 +100,7 @@ pub(super) struct SearchResult {
 }
 
 impl<'a> Search<'a> {
-    pub(super) fn new(context: Context<'a>, steps_max: u64) -> Self {
+    pub(super) fn new(context: Context<'a>, steps_max: u64, chain_max: u32) -> Self {
         let program = context.program;
         let mut replay = Replay::new(program, &context.timeline.order);
         for placement in &context.unknowns.forced {
@@ -111,6 +116,7 @@ impl<'a> Search<'a> {
             skipped: false,
             slots_contested: false,
             steps_max,
+            chain_max,
         }
     }
 
@@ -233,6 +239,8 @@ impl<'a> Search<'a> {
             self.slots_contested |= writer.is_some();
             causes.extend(writer);
         }
+        let chain = causes.iter().map(|cause| self.choices[*cause].chain + 1).max().unwrap_or(0);
+        let needs = if chain <= self.chain_max { needs } else { Vec::new() };
         let mut found = Vec::new();
         let unknowns = self.context.unknowns;
         for need in needs {
@@ -253,6 +261,7 @@ impl<'a> Search<'a> {
         choice.left.extend(found.into_iter().flatten().rev());
         choice.causes.extend(causes);
         choice.includes_conditional = conditional;
+        choice.chain = chain;
     }
 
     fn choice_at(&self, slot: u64) -> Option<usize> {
