@@ -7,8 +7,8 @@ use crate::history::Malformed;
 /// Limits, after which the check returns [`Verdict::Undecided`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The maximum number of steps: operations replayed, and revisions tried for writes of unknown outcome. Without
-    /// such writes, the check takes one step for each operation.
+    /// The maximum number of steps of each search: operations replayed, and revisions tried for writes of unknown
+    /// outcome. Without such writes, a search takes one step for each operation.
     pub steps_max: u64,
     /// The maximum number of operations checked while a violation is reduced to a few operations. At this limit, the
     /// smallest part found so far is reported.
