@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import faulthandler
 import os
 import sys
 from collections import Counter
 from datetime import UTC, datetime, timedelta
 from functools import cache
 
-from celery import Celery, Signature, Task, group
+from celery import Celery, Signature, Task, bootsteps, group
 from celery.exceptions import Reject
 
 from .python_day import LOST_SECONDS, PORTS, JobFails, produce, result_of, run
@@ -28,7 +29,15 @@ class RequeuingTask(Task):
             raise Reject(error.reason, requeue=True) from error
 
 
+class ShowHang(bootsteps.StartStopStep):
+    """A worker that has crashed can fail to exit. Its log then shows whether it waits for the store."""
+
+    def close(self, _worker: object) -> None:
+        faulthandler.dump_traceback_later(120, file=2)  # Celery has replaced sys.stderr.
+
+
 app = Celery(broker=URL, backend=URL, task_cls=RequeuingTask)
+app.steps["worker"].add(ShowHang)
 app.conf.update(
     broker_transport_options={"master_name": "mymaster", **(TIMEOUTS if LOST_SECONDS else {})},
     result_backend_transport_options={"master_name": "mymaster"},
