@@ -79,6 +79,13 @@ async fn watch_notices_other_ports_and_expiry_but_no_unrelated_keys() {
         let script = format!("for n = 1, 30000 do {command} end return 1");
         let address = Redis::address_of(&world, follower).unwrap();
         assert_eq!(block_in_place(|| eval(&mut connect(&address, 0), &script, &["0"])), "1");
+        // On a slow machine, the follower lags so far that it sends its clients away.
+        world.agree(&world.ids()).await;
+        until("the follower to serve", async || {
+            let reply = Redis::connect(&world, follower).await.ok()?.ask("EXISTS flag").await.ok()?;
+            (reply == ":0").then_some(())
+        })
+        .await;
     }
     assert_eq!(ask("MULTI, INCR count, EXEC"), "[1]");
 }
