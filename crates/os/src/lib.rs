@@ -8,6 +8,7 @@
 //! |---|---|
 //! | checks for corruption | can read the system's cache instead of the disk |
 //! | large values, background work | a request can wait for the disk on its own thread; merges have the normal priority |
+//! | reads and Redis scripts | one that takes long counts as a wait for the disk, so later ones may run on other threads |
 //! | memory and disk space | the machine's memory is the limit; quotas are unknown |
 //! | receipts | silence from another machine does not prove that a reply has arrived, so a job runs again if its worker sends nothing on that connection for 10 s |
 //! | `raftmap lock` | finds orphans by their `RAFTMAP_LOCK_TOKEN`; in the foreground of a terminal, it takes each SIGINT, SIGQUIT or SIGHUP for the terminal's |
