@@ -1,5 +1,5 @@
 # The image in place of etcd's. Build that of deploy/Dockerfile first.
-# docker build -f deploy/etcd.Dockerfile -t raftmap/etcd:3.7.0-raftmap.0.5.0 deploy
+# docker build -f deploy/etcd.Dockerfile -t raftmap/etcd:3.7.0-raftmap.0.6.0 deploy
 ARG RAFTMAP=raftmap
 FROM $RAFTMAP AS program
 

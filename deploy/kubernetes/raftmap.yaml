@@ -189,7 +189,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: init
-          image: &image raftmap:0.5.0
+          image: &image raftmap:0.6.0
           command: [sh, /init/init.sh]
           env:
             - {name: DATA, value: /data/node}
