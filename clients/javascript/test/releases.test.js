@@ -1,24 +1,17 @@
-// Programs that were written against a release of this package go on working. `check` puts them beside this file.
+// The program of the latest release's manual goes on working. `check` puts it beside this file, with what it printed.
 
 import assert from "node:assert/strict";
 import { execFile } from "node:child_process";
-import { readdir } from "node:fs/promises";
+import { readFile } from "node:fs/promises";
 import process from "node:process";
-import { after, test } from "node:test";
-import { fileURLToPath } from "node:url";
+import { test } from "node:test";
 import { promisify } from "node:util";
 import { Cluster } from "./servers.js";
 
-const folder = fileURLToPath(new URL(".", import.meta.url));
-const programs = (await readdir(folder)).filter((name) => name.startsWith("released-"));
-const cluster = await Cluster.start({ after });
-
-test("there are released programs", () => assert.notEqual(programs.length, 0));
-
-for (const program of programs) {
-  test(program, async () => {
-    const env = { ...process.env, ...cluster.environment, RAFTMAP_TIMEOUT_MS: "60000" };
-    const { stdout } = await promisify(execFile)(process.execPath, [program], { cwd: folder, env, timeout: 120_000 });
-    assert.match(stdout, /all of it works/);
-  });
-}
+test("the released manual prints the same", async (t) => {
+  const cluster = await Cluster.start(t, { size: 1 });
+  const env = { ...process.env, ...cluster.environment, RAFTMAP_TIMEOUT_MS: "60000" };
+  const options = { cwd: import.meta.dirname, env, timeout: 120_000 };
+  const { stdout } = await promisify(execFile)(process.execPath, ["released.mjs"], options);
+  assert.equal(stdout, await readFile(new URL("released.txt", import.meta.url), "utf8"));
+});

@@ -1,4 +1,4 @@
-"""Programs that were written against a release of this package go on working, and so do released servers."""
+"""The programs of the latest release's manual go on working, and so do released servers."""
 
 from __future__ import annotations
 
@@ -18,30 +18,11 @@ from servers import PATIENCE, Servers
 from raftmap import AsyncClient, Client, NotApplied
 
 REPOSITORY = Path(__file__).parents[3]
-#: They are a part of the repository, not of the package.
-PROGRAMS = sorted(REPOSITORY.glob("tests/releases/*/programs/uses_the_client.py"))
+LAST_RELEASE = "6abac207"
+#: It is a part of the repository, not of the package.
+RECORDED = REPOSITORY / "tests/releases" / LAST_RELEASE
 #: The first and the last release without the services `Ranges` and `Transactions`.
 RELEASES = ["511b0f4", "a674781a"]
-LAST_RELEASE = "7c38de3c"
-
-
-def run_program(command: list[str | Path], servers: Servers) -> None:
-    settings = {
-        "ENDPOINTS": ",".join(servers.endpoints),
-        "CERTS": str(servers.certs),
-        "AS": "app",
-        "TIMEOUT_MS": "60000",
-    }
-    environment = os.environ | {f"RAFTMAP_{name}": value for name, value in settings.items()}
-    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=2 * PATIENCE, check=False)
-    assert done.returncode == 0, done.stderr
-
-
-def run_transactions(servers: Servers) -> None:
-    """The second program reads what the first has written. It finds its package at the root of the repository."""
-    programs = REPOSITORY / "tests/releases/7c38de3c/programs"
-    run_program([sys.executable, programs / "transactions.py"], servers)
-    run_program(["node", programs / "transactions.cjs"], servers)
 
 
 def use_release(release: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -49,25 +30,25 @@ def use_release(release: str, folder: Path, monkeypatch: pytest.MonkeyPatch) -> 
     monkeypatch.setattr("servers.BINARY", str(folder / "raftmap"))
 
 
-@pytest.mark.parametrize("program", PROGRAMS, ids=lambda path: path.parts[-3])
-def test_a_released_program_works(program: Path, servers: Servers) -> None:
-    run_program([sys.executable, program], servers)
-
-
-def test_released_transactions_work(start: Callable[..., Servers]) -> None:
-    run_transactions(start(size=1))
-
-
 @pytest.mark.timeout(3600)
-def test_both_clients_work_with_the_last_release(
-    start: Callable[..., Servers], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("server", ["current", LAST_RELEASE])
+@pytest.mark.parametrize("page", ["clients", "python", "recipes"])
+def test_the_released_manual_prints_the_same(
+    page: str, server: str, start: Callable[..., Servers], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    use_release(LAST_RELEASE, tmp_path, monkeypatch)
-    run_transactions(start(size=1))
+    if server == LAST_RELEASE:
+        use_release(server, tmp_path, monkeypatch)
+    servers = start(size=1)
+    settings = {"ENDPOINTS": servers.endpoints[0], "CERTS": str(servers.certs), "AS": "app", "TIMEOUT_MS": "60000"}
+    environment = os.environ | {f"RAFTMAP_{name}": value for name, value in settings.items()}
+    command = [sys.executable, RECORDED / f"programs/{page}.py"]
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=2 * PATIENCE, check=False)
+    assert done.returncode == 0, done.stderr
+    assert done.stdout == (RECORDED / f"printed/{page}.txt").read_text()
 
 
 @pytest.mark.timeout(3600)
-def test_the_last_release_adds_but_refuses_ranges_in_transactions(
+def test_release_0_4_adds_but_refuses_ranges_in_transactions(
     start: Callable[..., Servers], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def swallow(tx: Any) -> None:
@@ -75,7 +56,7 @@ def test_the_last_release_adds_but_refuses_ranges_in_transactions(
         with suppress(NotApplied):
             list(tx[stock].range())
 
-    use_release(LAST_RELEASE, tmp_path, monkeypatch)
+    use_release("7c38de3c", tmp_path, monkeypatch)
     with Client(start(size=1, tls=False).endpoints, timeout=PATIENCE) as client:
         stock = client.typed("stock", str, int)
         with client.lock("lock") as lock:

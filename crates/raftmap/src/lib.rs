@@ -1,6 +1,6 @@
 //! A replicated map: the server that the `raftmap` program runs, and the library that embeds it.
 //!
-//! What these pages show is stable. Hidden items serve the other crates of raftmap: see `docs/compatibility.md`.
+//! What the manual shows is stable. Hidden items serve the other crates of raftmap: see `docs/compatibility.md`.
 
 pub mod access;
 pub mod api;

@@ -31,9 +31,11 @@ test("updates of several clients lose nothing", async () => {
   assert.deepEqual([await map.setIfAbsent("count", 0), await map.getMany(["count", "none"])], [false, [80, undefined]]);
 });
 
+const version = execFileSync(process.env.RAFTMAP_BIN, ["--version"], { encoding: "utf8" });
+
 test("transactions work from 0.4.0 on, and otherwise say that they need newer servers", async () => {
   const transact = () => client.transact(async (tx) => tx.set(map, "a", (await tx.get(map, "a")) ?? 1));
-  if (!/ 0\.[1-3]\./.test(execFileSync(process.env.RAFTMAP_BIN, ["--version"], { encoding: "utf8" }))) {
+  if (!/ 0\.[1-3]\./.test(version)) {
     await transact();
     assert.equal(await map.get("a"), 1);
     return;
@@ -44,7 +46,11 @@ test("transactions work from 0.4.0 on, and otherwise say that they need newer se
   await assert.rejects(map.ttlMs("count"), { ...error, reason: /needs newer servers/ });
 });
 
-test("ranges in transactions say that they need newer servers, even if the function only reads or catches the error", async () => {
+test("ranges in transactions work from 0.5.0 on, and otherwise fail even if the function catches the error", async () => {
+  if (!/ 0\.[1-4]\./.test(version)) {
+    assert.deepEqual(await client.transact((tx) => tx.keys(map, { limit: 1 })), ["10000"]);
+    return;
+  }
   const error = { name: "NotApplied", isFinal: true, code: "UNSUPPORTED", reason: /^ranges in transactions need newer servers/ };
   for (const read of [(tx) => tx.keys(map, { limit: 1 }), (tx) => tx.size(map), (tx) => tx.deleteRange(map, { prefix: "1000" })]) {
     await assert.rejects(client.transact(read), error);

@@ -81,6 +81,10 @@ impl Sample {
             assert_eq!(read(&["get", "eggs", "--map", "pantry"]).trim_end(), "12");
             assert_eq!(read(&["get", "7", "--map", "meals"]).trim_end(), "eggs");
         }
+        if !self.release.is_before("6abac207") {
+            let now = ["bookings", "totals", "guests"].map(|map| read(&["scan", "--map", map, ""])).concat();
+            assert_eq!(now, fs::read_to_string(self.path().join("ranges.txt")).unwrap());
+        }
     }
 
     fn json(&self, file: &str) -> Value {

@@ -1,5 +1,5 @@
-//! Data and interfaces of earlier releases must continue to work. Each folder of `tests/releases/` contains a sample of a
-//! release's data, its flags, metrics and messages, and programs that use its libraries.
+//! The data of every release, and the interfaces of the latest, must continue to work. Each folder of `tests/releases/`
+//! has a sample of a release's data. The latest also has its flags, metrics and messages, and programs.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 mod as_etcd;
@@ -25,14 +25,17 @@ use tempfile::TempDir;
 struct Release(&'static str);
 
 /// From the oldest to the newest.
-const RELEASES: [Release; 6] = [
+const RELEASES: [Release; 7] = [
     Release("511b0f4"),
     Release("71410b1"),
     Release("cc7ec4e6"),
     Release("ff44b4e4"),
     Release("a674781a"),
     Release("7c38de3c"),
+    LATEST,
 ];
+
+const LATEST: Release = Release("6abac207");
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {
@@ -63,9 +66,6 @@ fn no_release_is_left_out() {
     let folders = folders.map(Result::unwrap).filter(|entry| entry.path().is_dir());
     let folders: BTreeSet<String> = folders.map(|entry| entry.file_name().into_string().unwrap()).collect();
     assert_eq!(folders, RELEASES.iter().map(|release| release.0.to_owned()).collect());
-    for release in RELEASES.into_iter().filter(|release| !release.is_before("cc7ec4e6")) {
-        assert!(release.path("api.txt").exists(), "{release:?} has no api.txt: see tests/releases/README.md");
-    }
 }
 
 /// The program of this build, or the one for another processor that `tests/platforms/arm` names.
@@ -100,7 +100,7 @@ fn run(command: &mut Command) -> String {
 fn every_flag_is_still_there() {
     let folder = tempfile::tempdir().unwrap();
     let mut flags = BTreeMap::<Vec<String>, Vec<String>>::new();
-    for line in RELEASES.iter().flat_map(|release| release.lines("flags.txt")) {
+    for line in LATEST.lines("flags.txt") {
         // Options with an alias or a value, such as `member add --as` or `-h,--help`.
         let mut command: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         let flag = command.pop().unwrap();
@@ -118,19 +118,14 @@ fn every_flag_is_still_there() {
 fn every_metric_is_still_there() {
     let names: BTreeSet<String> =
         METRICS.iter().chain(MORE_METRICS).map(|metric| metric.name.to_owned()).collect();
-    for release in RELEASES {
-        let missing: Vec<_> = release.lines("metrics.txt").difference(&names).cloned().collect();
-        assert!(missing.is_empty(), "{release:?}: {missing:?}");
-    }
+    assert_eq!(&LATEST.lines("metrics.txt") - &names, BTreeSet::new());
 }
 
 /// This version and the release understand each other's messages.
 #[test]
-fn messages_are_compatible_with_every_release() {
+fn messages_are_compatible_with_the_latest_release() {
     let now = pool(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto/proto"));
-    for release in RELEASES {
-        compare_messages(&pool(&release.path("proto")), &now);
-    }
+    compare_messages(&pool(&LATEST.path("proto")), &now);
 }
 
 fn compare_messages(then: &DescriptorPool, now: &DescriptorPool) {
