@@ -132,7 +132,7 @@ fn empty_if_unfinished(data_dir: &Path) -> io::Result<()> {
     fs::remove_file(mark)
 }
 
-/// Whether this is the data directory of a stopped server that has never voted or had an entry.
+/// Whether this is the data directory of a stopped server that has never voted or had an entry, and is not fenced.
 fn is_unused(data_dir: &Path) -> bool {
     let Ok(found) = examine(&ReadOnlyDisk, data_dir, &LogOptions::default()) else { return false };
     let is_empty =
@@ -140,7 +140,7 @@ fn is_unused(data_dir: &Path) -> bool {
     let has_not_voted =
         found.hard_state.as_ref().is_ok_and(|it| it.hard_state.vote.is_none() && it.highest_index.is_none());
     let has_state = found.applied.is_some() || found.identity.restored_from().is_some();
-    is_empty && has_not_voted && !has_state
+    is_empty && has_not_voted && !has_state && found.fenced.is_none()
 }
 
 /// Empties the data directory of a stopped server that has never voted or had an entry. Returns whether it has.

@@ -97,6 +97,7 @@ impl TestCluster {
 pub fn for_test(config: &mut NodeConfig) {
     (config.log.segment_bytes, config.space_reserve_bytes) = (5 << 20, 16 << 20);
     config.compaction = CompactionConfig { start_bytes: 8 << 20, tail_bytes: 1 << 20, max_bytes: 0 };
+    config.lone_start_wait = Duration::ZERO;
 }
 
 impl Drop for TestCluster {

@@ -3,11 +3,12 @@
 
 use std::net::SocketAddr;
 use std::num::NonZeroUsize;
+use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::join_all;
 use raftmap::front::{Admission, ClientPortConfig, HttpPort, Security, SharedPort};
-use raftmap::node::{EtcdTrust, NodeError, StopCause};
+use raftmap::node::{EtcdTrust, NodeError, StopCause, objection_to_forming};
 use raftmap::{Node, NodeConfig, NodeOptions, ReadAndWrite, peers};
 
 use super::directory::Directory;
@@ -72,12 +73,13 @@ impl Stopped {
 
 impl Prepared {
     /// Binds the sockets, and creates or converts the data directory if necessary. Sets the node's directory, peer
-    /// addresses and trust in `config` and `options`. Needs a tokio runtime.
+    /// addresses and trust in `config` and `options`. `backups` is the folder for its backups. Needs a tokio runtime.
     ///
     /// # Errors
     /// Fails with a message for the operator.
     pub async fn new(
         settings: &Settings,
+        backups: Option<&Path>,
         config: &mut NodeConfig,
         options: &mut NodeOptions,
     ) -> Result<Self, PrepareError> {
@@ -105,7 +107,7 @@ impl Prepared {
         addresses.dedup();
         let sockets: Vec<_> = clients.iter().chain(&monitoring).collect();
         let directory =
-            starting::meanwhile(&sockets, client_tls.as_ref(), prepare(settings, &security)).await?;
+            starting::meanwhile(&sockets, client_tls.as_ref(), prepare(settings, backups, &security)).await?;
         (config.data_dir, config.peer_listen) = (directory.own(), addresses.remove(0));
         let others =
             settings.initial.iter().flat_map(|it| &it.members).filter(|(name, _)| **name != own.name);
@@ -206,7 +208,11 @@ impl Ports {
 }
 
 /// Returns the data directory, with data that a node can start on.
-async fn prepare(settings: &Settings, security: &peers::Security) -> Result<Arc<Directory>, PrepareError> {
+async fn prepare(
+    settings: &Settings,
+    backups: Option<&Path>,
+    security: &peers::Security,
+) -> Result<Arc<Directory>, PrepareError> {
     let directory = Arc::new(Directory::lock(settings)?);
     let existing = Arc::clone(&directory);
     let forced_at = settings.forces_new_cluster.then(|| settings.own.peer_urls[0].address.clone());
@@ -230,6 +236,14 @@ async fn prepare(settings: &Settings, security: &peers::Security) -> Result<Arc<
             true => join::existing_cluster(initial, name, security).await?,
             false => found::new_cluster(initial, name)?,
         };
+        if let Some(objection) =
+            objection_to_forming(backups.filter(|_| !initial.exists), identity.cluster()).await
+        {
+            return Err(PrepareError::Other(format!(
+                "{} has no data: {objection}",
+                settings.data_dir.display()
+            )));
+        }
         directory.create(&identity)?;
     }
     Ok(directory)

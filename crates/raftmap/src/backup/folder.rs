@@ -73,9 +73,9 @@ impl BackupFolder {
         Ok(found)
     }
 
-    /// The backup with the latest revision among those of all servers with this cluster ID.
-    pub(crate) fn furthest_of(&self, cluster: u128) -> Option<(LogIndex, PathBuf)> {
-        let paths = fs::read_dir(&self.path).ok()?.flatten().map(|entry| entry.path());
+    /// The backup in `folder` with the latest revision, among those of all servers with this cluster ID.
+    pub(crate) fn furthest_in(folder: &Path, cluster: u128) -> Option<(LogIndex, PathBuf)> {
+        let paths = fs::read_dir(folder).ok()?.flatten().map(|entry| entry.path());
         let backups =
             paths.filter(|path| path.extension().is_some_and(|it| it == "backup") && path.is_file());
         backups

@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::io;
 use std::num::NonZeroUsize;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::StreamExt;
@@ -35,6 +35,18 @@ pub struct BackupSchedule {
     pub time_max: Duration,
 }
 
+/// Why a server without data must not form the cluster with this ID, if `backups` has a backup of it.
+#[doc(hidden)]
+pub async fn objection_to_forming(backups: Option<&Path>, cluster: u128) -> Option<String> {
+    let folder = backups?.to_owned();
+    let (_, file) = on_own_thread(move || Ok(BackupFolder::furthest_in(&folder, cluster))).await.ok()??;
+    Some(format!(
+        "{} is a backup of this cluster, so it does not form an empty one. If the disk is not mounted, mount it and \
+         restart. If it is lost, follow docs/recover.md. To begin without data, move the backups out of that folder",
+        file.display()
+    ))
+}
+
 impl Node {
     /// Writes backups until the future is dropped.
     #[doc(hidden)]
@@ -49,10 +61,11 @@ impl Node {
         );
         failures.increment(0);
         self.report_backups(Backups { every: schedule.every, last: None, failure: None });
-        let (found, cluster) = (folder.clone(), self.identity().cluster());
-        let found =
-            on_own_thread(move || found.create().map(|()| (found.last_time(), found.furthest_of(cluster))))
-                .await;
+        let (found, path, cluster) = (folder.clone(), schedule.folder.clone(), self.identity().cluster());
+        let found = on_own_thread(move || {
+            found.create().map(|()| (found.last_time(), BackupFolder::furthest_in(&path, cluster)))
+        })
+        .await;
         let (is_usable, (last, furthest)) = (found.is_ok(), found.unwrap_or_default());
         let mut backups = Backups { every: schedule.every, last, failure: None };
         self.report_backups(backups.clone());

@@ -54,6 +54,9 @@ pub struct NodeConfig {
     pub election_timeout: Duration,
     /// Interval of heartbeats.
     pub heartbeat: Duration,
+    /// How long a new server that is the only member listens for the servers of an earlier cluster, before it forms an
+    /// empty one. They dial it at least once a second.
+    pub lone_start_wait: Duration,
     /// Puts are refused while the disk has less free space than this.
     pub space_reserve_bytes: u64,
     /// When the log is compacted.
@@ -98,6 +101,7 @@ impl NodeConfig {
             tick: Duration::from_millis(10),
             election_timeout: Duration::from_millis(500),
             heartbeat: Duration::from_millis(150),
+            lone_start_wait: Duration::from_secs(2),
             space_reserve_bytes: 256 << 20,
             compaction: CompactionConfig::default(),
             snapshot_bytes_per_second: 0,

@@ -15,6 +15,7 @@ mod interests;
 mod large_keys;
 mod large_writes;
 mod life;
+mod lone_start;
 mod map_txns;
 mod member_memory;
 mod messages;
@@ -74,7 +75,7 @@ use self::versioned::Versioned;
 use self::watches::Watches;
 
 #[doc(hidden)]
-pub use self::backup_schedule::BackupSchedule;
+pub use self::backup_schedule::{BackupSchedule, objection_to_forming};
 pub use self::check::SettingsError;
 #[doc(hidden)]
 pub use self::config::EtcdTrust;

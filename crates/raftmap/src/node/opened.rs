@@ -39,6 +39,8 @@ pub(super) struct Opened {
     pub(super) replica: Replica,
     pub(super) origin: Origin,
     pub(super) is_copy: bool,
+    /// Whether the replica would form an empty cluster by itself.
+    pub(super) founds_alone: bool,
     /// How far the data reaches, if the directory is an intact copy.
     pub(super) as_copy: Option<Standing>,
 }
@@ -75,6 +77,7 @@ impl Opened {
         let restored = restore(&mut log, &recovered, found)?;
         let join_state = JoinState::of(&recovered);
         let is_new = join_state.is_new();
+        let founds_alone = join_state == JoinState::Alone && identity.restored_from().is_none();
         if is_new {
             tracing::info!(
                 "this server is new: it does not vote until its cluster has formed, or a leader accepts it"
@@ -114,7 +117,19 @@ impl Opened {
         let is_copy = origin.is_copy() == Some(true);
         let served = recovered.applied.unwrap_or_default().max(worker.machine().applied());
         let as_copy = Standing::of_copy(&replica.status().raft, served).filter(|_| is_copy);
-        Ok(Self { log, identity, dirs, current, state, worker, replica, origin, is_copy, as_copy })
+        Ok(Self {
+            log,
+            identity,
+            dirs,
+            current,
+            state,
+            worker,
+            replica,
+            origin,
+            is_copy,
+            founds_alone,
+            as_copy,
+        })
     }
 }
 

@@ -84,6 +84,9 @@ impl Node {
         let listed = options.etcd_trust.as_ref().map(|trust| trust.listed.clone()).unwrap_or_default();
         let watch_runtime = options.watch_runtime.clone().unwrap_or_else(Handle::current);
         let shared = connect(&config, options, &opened, inbox, is_ready, leader, life)?;
+        if opened.founds_alone {
+            super::lone_start::listen_for_peers(&config, &shared).await?;
+        }
         let guard = CopyGuard::new(&shared, config.data_dir.clone(), opened.origin.clone(), listed);
         start_threads(&config, &shared, opened, events, Published(ready), Published(leader_sender))?;
         watch_runtime.spawn(Arc::clone(&shared.watches).run(shared.state.clone()));
@@ -217,6 +220,9 @@ fn peers_config(
         .and_then(|listen| redis_servers::reachable_address(listen, &client_address))
         .unwrap_or_default();
     let etcd_url = config.etcd_listen.and_then(|listen| listen.reachable_url(&client_address));
+    let limits = PeerLimits::default();
+    // An only initial member that has lost its disk dials nobody, and listens only briefly: see `lone_start`.
+    let has_one_founder = identity.founding_members().len() == 1;
     PeersConfig {
         cluster_id: identity.cluster(),
         member: member_of(identity),
@@ -228,7 +234,8 @@ fn peers_config(
         security,
         limits: PeerLimits {
             snapshot_bytes_per_second: Some(config.snapshot_bytes_per_second).filter(|bytes| *bytes > 0),
-            ..PeerLimits::default()
+            dial_patience: if has_one_founder { limits.redial_max } else { limits.dial_patience },
+            ..limits
         },
     }
 }
@@ -265,6 +272,7 @@ fn start_threads(
         .map(|own| format!("{},{}", own.peer_address, own.client_address));
     let handles = DriverHandles {
         tick: config.tick,
+        data_dir: config.data_dir.clone(),
         log,
         state_jobs,
         state: shared.state.clone(),

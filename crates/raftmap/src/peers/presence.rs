@@ -23,6 +23,8 @@ pub(crate) struct Presence {
     obstacle: Mutex<String>,
     /// The peer addresses of the servers that have tried to connect meanwhile.
     callers: Mutex<BTreeMap<NodeId, String>>,
+    /// The first server of a formed cluster that has dialed this one.
+    pub(super) expected_by: SetOnce<NodeId>,
     /// Set to the reason when a server has found that the original of this one is running.
     twin: watch::Sender<Option<String>>,
 }
@@ -37,6 +39,7 @@ impl Presence {
             callers: Mutex::default(),
             routes: Mutex::new(routes),
             taking_part: SetOnce::new(),
+            expected_by: SetOnce::new(),
             twin: watch::Sender::new(None),
         }
     }
@@ -65,6 +68,11 @@ impl Presence {
 
     pub(crate) fn callers(&self) -> BTreeMap<NodeId, String> {
         self.callers.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Waits until a server of a formed cluster with this name has dialed this one, and returns its ID.
+    pub(crate) async fn expected_by(&self) -> NodeId {
+        *self.expected_by.wait().await
     }
 
     /// Why the server does not take part yet.

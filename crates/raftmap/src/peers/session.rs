@@ -115,6 +115,12 @@ impl Net {
         rpc: Rpc,
     ) -> Result<(), String> {
         let id = hello.member.node_id;
+        // This comes before the checks, because the caller may expect a successor of this server at its address. A new
+        // server with other initial members proves no cluster.
+        let has_formed = !hello.damaged || hello.member.founding_hash == self.member.founding_hash;
+        if hello.cluster_id == self.cluster_id && id != self.member.node_id && has_formed {
+            let _is_later = self.presence.expected_by.set(id);
+        }
         self.check(hello, proof, Direction::Accepted).map_err(|rejected| rejected.to_string())?;
         if id == self.member.node_id && rpc == Rpc::Identify {
             return self.security.check_holder(trust, source, &self.own_address()).await;

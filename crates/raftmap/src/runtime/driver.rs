@@ -2,6 +2,7 @@
 //! driver is a task, so that it can share a thread with the peer connections; see [`super::runtimes`].
 
 use std::collections::HashMap;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -19,7 +20,7 @@ use tokio::time::{Sleep, sleep_until};
 use super::addresses::AddressBook;
 use super::clocks::{Clocks, ClusterClock};
 use super::failstop::{Failstop, NodeError, NodeStop};
-use super::formation::FormationKeeper;
+use super::formation::{FormationKeeper, fence_lost};
 use super::inbox::{Inbound, InboxReceiver, Reply, Response};
 use super::large_answers::LargeAnswers;
 use super::meters::Meters;
@@ -43,6 +44,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// The queues, handles and settings that the driver uses.
 pub(crate) struct DriverHandles {
     pub(crate) tick: Duration,
+    pub(crate) data_dir: PathBuf,
     pub(crate) log: LogQueues,
     /// The queue of the state machine.
     pub(crate) state_jobs: StateQueue,
@@ -347,6 +349,10 @@ impl Driver {
                 Effect::Stop { reason, kind } => {
                     let stop =
                         NodeStop::of_replica(kind, reason, self.replica.id(), &self.handles.own_addresses);
+                    // It needs nobody to serve, so each restart would serve until it is refused again.
+                    if matches!(stop.error, NodeError::DataLost { .. }) && self.replica.is_alone() {
+                        fence_lost(&self.handles.data_dir, &stop.error.to_string());
+                    }
                     self.handles.failstop.stop(stop.clone());
                     return Err(stop.error);
                 }

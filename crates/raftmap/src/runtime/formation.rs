@@ -31,3 +31,10 @@ impl FormationKeeper {
         self.failstop.spawn("formation", store).map(drop)
     }
 }
+
+/// Keeps servers from starting on the data directory of one that has lost its earlier data.
+pub(crate) fn fence_lost(data_dir: &std::path::Path, reason: &str) {
+    if let Err(error) = raftmap_log::fence(&raftmap_log::RealDisk, data_dir, reason) {
+        tracing::error!(%error, "cannot mark the data directory as unusable: do not start it again");
+    }
+}

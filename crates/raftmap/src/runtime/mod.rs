@@ -42,7 +42,7 @@ pub(crate) use driver::{Driver, DriverHandles, Published};
 pub(crate) use drop_progress::DropProgress;
 pub(crate) use failstop::Failstop;
 pub use failstop::{LOST_MAJORITY, NodeError, NodeStop, StopCause};
-pub(crate) use formation::FormationKeeper;
+pub(crate) use formation::{FormationKeeper, fence_lost};
 pub(crate) use inbox::{Callback, Inbox, InboxReceiver, Reply};
 pub(crate) use integrity_scan::IntegrityScanner;
 pub(crate) use meters::Meters;

@@ -1,7 +1,8 @@
 //! Creates the data directory at the first start.
 //!
 //! A server without data asks the others first. If they are a running cluster, it joins once it is listed as a new
-//! member. Otherwise it becomes an initial member, and the formation of the cluster decides whether it may vote.
+//! member. Otherwise it becomes an initial member, and the formation of the cluster decides whether it may vote. It does
+//! not do that if its backup folder shows that the cluster has existed.
 //!
 //! So the same command works for the first start, for each restart and after a lost disk. A server whose disk is not
 //! mounted does not create new data.
@@ -24,7 +25,7 @@ use raftmap_raft::{LogIndex, LogPosition, NodeId, Term};
 use super::{Certificates, OpenFailure, ask_unless_stopped, listen_address};
 use crate::access::tls::identity::{ClusterName, cluster_id};
 use crate::data_dir::{self, Unfinished, discard_if_unused};
-use crate::node::{Node, NodeError, StartFailure};
+use crate::node::{Node, NodeError, StartFailure, objection_to_forming};
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
 const LOG_EVERY: Duration = Duration::from_secs(30);
@@ -125,8 +126,13 @@ impl Startup {
         }
     }
 
-    /// Creates the data directory. If an operator must act first, it logs the next step and waits.
-    pub fn create<'a>(&'a self, data: &'a Path) -> BoxFuture<'a, Result<(), OpenFailure>> {
+    /// Creates the data directory. If an operator must act first, it logs the next step and waits. `backups` is the
+    /// folder for this server's backups.
+    pub fn create<'a>(
+        &'a self,
+        data: &'a Path,
+        backups: Option<&'a Path>,
+    ) -> BoxFuture<'a, Result<(), OpenFailure>> {
         Box::pin(async move {
             self.check_is_empty(data)?;
             let (id, list) = (self.choose_id()?, self.members.clone());
@@ -142,8 +148,19 @@ impl Startup {
             loop {
                 let running = self.ask_others(id, cluster_id(&cluster), &credentials).await;
                 has_seen_cluster |= running.is_ok();
-                let advice = match running {
-                    Err(_) if !has_seen_cluster && self.listed(id).is_some() => {
+                let would_form = !has_seen_cluster && self.listed(id).is_some();
+                let objection =
+                    objection_to_forming(backups.filter(|_| would_form), cluster_id(&cluster)).await;
+                let advice = match (running, objection) {
+                    (_, Some(objection)) if self.members.len() == 1 => {
+                        return Err(OpenFailure::Unusable(format!(
+                            "{} has no data: {objection}",
+                            data.display()
+                        )));
+                    }
+                    // The others may have their data, and start later.
+                    (_, Some(objection)) => format!("waiting for the other members: {objection}"),
+                    (Err(_), None) if would_form => {
                         if self.certificates.lacks_certificate_of(id) {
                             return Err(OpenFailure::Unusable(format!(
                                 "there is no certificate of server {id}: check {} and {}",
@@ -156,8 +173,8 @@ impl Startup {
                         tracing::info!(server = id.0, %cluster, "created the data directory of an initial member");
                         return Ok(());
                     }
-                    Err(reason) => format!("waiting for the other members: {reason}"),
-                    Ok(known) => match self.place_in(&known, id).await {
+                    (Err(reason), None) => format!("waiting for the other members: {reason}"),
+                    (Ok(known), None) => match self.place_in(&known, id).await {
                         Ok(own) => {
                             let _unfinished = Unfinished::clear(data)?;
                             let server = init_joining(data, &cluster, own, &known)?.node().0;

@@ -201,7 +201,7 @@ impl Opening {
         }
         let port_config = self.port_config(&config);
         if startup.creates(&self.data) {
-            startup.create(&self.data).await?;
+            startup.create(&self.data, self.backups.as_ref().map(|backups| &*backups.folder)).await?;
         }
         let identity = read_identity(&self.data)?;
         startup.check_identity(&identity)?;

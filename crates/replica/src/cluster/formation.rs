@@ -40,7 +40,7 @@ pub enum JoinState {
         /// The members of the cluster to form.
         initial_members: BTreeSet<NodeId>,
     },
-    /// The server is new and the only voter, so its cluster forms at once.
+    /// The server is new and the only voter, so its cluster forms as soon as the replica runs.
     Alone,
     /// It belongs to a cluster. Contains the data directories with which the cluster formed, if known.
     Joined(Option<FormationRecord>),

@@ -33,7 +33,7 @@ pub enum RefusalKind {
     DataLost {
         /// An unused ID for its replacement.
         unused_id: NodeId,
-        /// The last entry that the other server has applied.
+        /// The last entry that the other server has applied. Only servers of 0.5.0 and earlier read it.
         applied: LogIndex,
     },
 }

@@ -1,6 +1,6 @@
 //! Connections to other servers, refusals in both directions, and the formation of a new cluster.
 
-use raftmap_raft::{Input, LogIndex, NodeId};
+use raftmap_raft::{Input, NodeId};
 use raftmap_state::Member;
 
 use super::Replica;
@@ -48,23 +48,21 @@ impl Replica {
 
     /// Handles a refusal by another server. This server exits if the refusal is final. If two servers each claim
     /// that the other one has lost its data, there are two clusters, and an operator must decide which one to keep.
+    /// But a server that is alone has formed its cluster without asking anybody, so it yields.
     pub(super) fn refused(&mut self, reason: String, kind: RefusalKind) {
         match kind {
             // The transport has logged this. The other server may be the one that is wrong.
             RefusalKind::Temporary => {}
-            RefusalKind::DataLost { applied, .. }
-                if self.peers.is_own_recorded(&self.view) && !self.formed_new_cluster_alone(applied) =>
-            {
+            RefusalKind::DataLost { .. } if self.peers.is_own_recorded(&self.view) && !self.is_alone() => {
                 self.outbox.notice(Notice::DataLossDisputed { reason });
             }
             RefusalKind::DataLost { .. } | RefusalKind::Removed => self.stop(reason, kind),
         }
     }
 
-    /// Whether this server lost its disk and then formed a new cluster on its own. `applied` is the progress of
-    /// the server that refuses it.
-    fn formed_new_cluster_alone(&self, applied: LogIndex) -> bool {
-        self.raft.membership().all().len() == 1 && self.view.applied < applied
+    /// Whether this is the only member of its cluster.
+    pub fn is_alone(&self) -> bool {
+        self.raft.membership().all() == [self.id()].into()
     }
 
     fn stop(&mut self, reason: String, kind: RefusalKind) {

@@ -140,6 +140,8 @@ impl Dev {
         if self.for_test {
             raftmap::testing::for_test(&mut config);
         }
+        // Nobody can join this server, so it never had peers.
+        config.lone_start_wait = Duration::ZERO;
         config.space_reserve_bytes = self.space_reserve_mib.saturating_mul(1 << 20);
         // The engine adapts to the limit of open files, so raise that first.
         let connections_max = default_connections_max(PORTS);

@@ -70,7 +70,7 @@ impl Kind for Serve {
         options.redis_advertise.clone_from(&self.redis_advertise);
         let startup = self.startup();
         if startup.creates(&self.data) {
-            startup.create(&self.data).await?;
+            startup.create(&self.data, self.settings.backup_dir.as_deref()).await?;
         }
         options.members.clone_from(&startup.members);
         let identity = read_identity(&self.data)?;

@@ -33,7 +33,7 @@ pub(super) struct ServerSettings {
 
     /// Folder into which this server writes verified backups; use another disk than that of the data [default: off]
     #[arg(long, value_name = "DIR", help_heading = "Backups")]
-    backup_dir: Option<PathBuf>,
+    pub(super) backup_dir: Option<PathBuf>,
 
     /// Interval between these backups, in seconds [default: 3600]
     #[arg(long, value_name = "SECONDS", help_heading = "Backups")]

@@ -73,7 +73,7 @@ fn after_a_rollback_of_the_disk_the_oldest_backups_are_still_deleted_first() {
 }
 
 #[test]
-fn after_all_disks_are_lost_the_last_backup_is_still_the_good_one() {
+fn after_all_disks_are_lost_only_init_makes_an_empty_cluster_and_the_good_backup_stays_the_last() {
     let mut shop = Shop::start(1);
     let addresses = shop.machines[&1].join(",");
     let serve = format!("raftmap serve --data data-1 --members 1={addresses} --backup-dir backups");
@@ -83,6 +83,9 @@ fn after_all_disks_are_lost_the_last_backup_is_still_the_good_one() {
     shop.logged(1, "backup written");
     shop.lose_disk(1);
     let good = files(&shop.path("backups"));
+    let refusal = shop.run(&serve).failure(1);
+    assert!(refusal.contains("is a backup of this cluster") && !shop.path("data-1").exists(), "{refusal}");
+    shop.run(&format!("raftmap init --data data-1 --cluster shop --id 1 --member 1={addresses}")).text();
     shop.spawn(1, &serve);
     assert!(shop.logged(1, "backups begin after its first key").contains("a backup has later revisions"));
     assert!(shop.run("raftmap status").text().contains("no backup yet"));
@@ -92,6 +95,38 @@ fn after_all_disks_are_lost_the_last_backup_is_still_the_good_one() {
     assert!(shown.contains("from another cluster: from shop ("), "{shown}");
     assert!(shown.ends_with("reverted 50 keys\n"), "{shown}");
     assert_eq!(files(&shop.path("backups")), good);
+}
+
+#[test]
+fn with_backups_of_their_cluster_servers_without_data_wait_for_one_that_has_it() {
+    let mut shop = Shop::start(3);
+    let serve =
+        |shop: &mut Shop, id| shop.spawn(id, &format!("{} --backup-dir backups", shop.serve_line(id)));
+    shop.run("raftmap put key value && mkdir backups && raftmap backup --out backups/last.backup").text();
+    shop.ids().into_iter().for_each(|id| shop.kill(id));
+    shop.run("mkdir unmounted && mv data-? unmounted").text();
+    for id in shop.ids() {
+        serve(&mut shop, id);
+        shop.logged(id, "is a backup of this cluster");
+    }
+
+    for id in [1, 2] {
+        shop.kill(id);
+        shop.run(&format!("mv unmounted/data-{id} .")).text();
+        serve(&mut shop, id);
+    }
+    shop.logged(3, "member replace");
+    assert_eq!(shop.run("raftmap get key").text().trim(), "value");
+}
+
+#[test]
+fn backups_of_another_cluster_do_not_hold_back_a_new_one() {
+    let (mut shop, other) = (Shop::start(1), OneServer::start());
+    shop.run("mkdir backups").text();
+    other.run(&format!("backup --as operator --out {}", shop.path("backups/other.backup").display())).text();
+    shop.lose_disk(1);
+    shop.spawn(1, &format!("{} --backup-dir backups", shop.serve_line(1)));
+    shop.run("raftmap put key value").text();
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod backups;
 mod copies;
 mod dead_ends;
+mod lone_founder;
 mod printed;
 mod revert;
 mod shop;

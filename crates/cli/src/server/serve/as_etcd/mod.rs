@@ -155,7 +155,7 @@ impl Kind for Member<'_> {
         options: &mut NodeOptions,
     ) -> Result<(Prepared, Addresses), Failure> {
         tokio::spawn(upkeep(raftmap_etcd::init_metrics().map_err(Failure::Failed)?));
-        let prepared = Prepared::new(self.etcd, config, options).await;
+        let prepared = Prepared::new(self.etcd, self.settings.backup_dir.as_deref(), config, options).await;
         let prepared = prepared
             .inspect_err(|error| self.is_rejected.set(matches!(error, PrepareError::CannotJoin(_))))
             .map_err(|error| Failure::Failed(error.to_string()))?;
