@@ -25,7 +25,7 @@ pub(super) struct Listen {
     http_urls: Vec<Url>,
     has_gateway: bool,
     /// The hosts that HTTP requests without TLS may name. Empty: all.
-    hosts: Vec<String>,
+    pub(super) hosts: Vec<String>,
     /// Not empty, and all with the same scheme.
     pub(super) peer_urls: Vec<Url>,
     pub(super) metrics_urls: Vec<Url>,

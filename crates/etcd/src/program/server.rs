@@ -144,7 +144,10 @@ impl Prepared {
         let Self { clients, monitoring, client_tls, jwt_key, directory } = self;
         // The interval is also the time limit for the response.
         let ping_interval = config.ping_interval.min(settings.client_silence_max / 2);
-        let config = ClientPortConfig { streams_max: settings.streams_max, ping_interval, ..config };
+        let advertised = settings.own.client_urls.iter().map(|url| url.address.clone());
+        let host_names = advertised.chain(settings.listen.hosts.clone()).collect();
+        let config =
+            ClientPortConfig { streams_max: settings.streams_max, ping_interval, host_names, ..config };
         let users = Arc::new(ReplicatedUsers::new(node.clone(), settings.login, jwt_key, cores));
         let shared = Arc::new(Shared::new(
             node.clone(),

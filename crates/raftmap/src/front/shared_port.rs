@@ -66,11 +66,17 @@ struct ByPath<S> {
     other: Arc<ServiceHandler<S>>,
 }
 
+impl<S: HttpService> ByPath<S> {
+    fn is_own(&self, request: &Request<Incoming>) -> bool {
+        let has_own_path = OWN_PREFIXES.iter().any(|prefix| request.uri().path().starts_with(prefix));
+        // The other service refuses browsers.
+        has_own_path && !is_from_browser(request.headers()) && !self.other.service.refuses(request)
+    }
+}
+
 impl<S: HttpService> Handler for ByPath<S> {
     fn handle(self: Arc<Self>, caller: Caller, request: Request<Incoming>, stall: Arc<Stall>) -> Responding {
-        // The other service refuses browsers.
-        let is_own = OWN_PREFIXES.iter().any(|prefix| request.uri().path().starts_with(prefix));
-        if is_own && !is_from_browser(request.headers()) && !self.other.service.refuses(&request) {
+        if self.is_own(&request) {
             Arc::clone(&self.own).handle(caller, request, stall)
         } else {
             Arc::clone(&self.other).handle(caller, request, stall)
@@ -79,6 +85,11 @@ impl<S: HttpService> Handler for ByPath<S> {
 
     fn is_probe(&self, path: &str) -> bool {
         self.own.is_probe(path) || self.other.is_probe(path)
+    }
+
+    /// A page's GET to its own site has no header that marks a browser. Its POST has, which etcd's calls need.
+    fn may_serve_a_page(&self, request: &Request<Incoming>) -> bool {
+        self.is_own(request)
     }
 
     fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<AnyBody> {

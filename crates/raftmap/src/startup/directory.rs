@@ -209,6 +209,11 @@ impl Startup {
         ])
     }
 
+    /// The client addresses in the list and in the data directory.
+    pub fn client_addresses(&self, identity: &Identity) -> Vec<String> {
+        self.members.iter().chain(identity.addresses()).map(|member| member.client_address.clone()).collect()
+    }
+
     /// Empties the data directory of a server that the cluster has rejected before it took part. Then the next start
     /// asks the cluster which server this is.
     pub fn discard_if_rejected(&self, data: &Path, reason: &NodeError) -> Result<(), OpenFailure> {

@@ -224,6 +224,7 @@ impl Opening {
         let config = NodeConfig { peer_listen: peer, tls, ..config };
         let options = NodeOptions { members: startup.members.clone(), ..NodeOptions::default() };
         let node = Node::start_parts(config, options, Arc::clone(&life)).await?;
+        let port_config = ClientPortConfig { host_names: startup.client_addresses(&identity), ..port_config };
         let port = ClientPort::open(listener, security, admission, port_config, Arc::new(node.clone()));
         let port = port.map_err(unusable)?;
         let (startup, data) = (Arc::new(startup), self.data);

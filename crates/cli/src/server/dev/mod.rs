@@ -165,9 +165,8 @@ impl Dev {
         let etcd =
             EtcdPort::open(etcd_listener, Security::Plaintext, Admission::Everyone, config.clone(), &node);
         let etcd = etcd.map_err(cannot_start)?;
-        let api = if is_open { node.own_api().for_local_names() } else { node.own_api() };
         let client_port =
-            ClientPort::open_api(listener, Security::Plaintext, Admission::Everyone, config, api);
+            ClientPort::open_api(listener, Security::Plaintext, Admission::Everyone, config, node.own_api());
         let client_port = client_port.map_err(cannot_start)?;
         let address = local(client_port.address());
         let (console, console_url) = self.open_console(address).await?;

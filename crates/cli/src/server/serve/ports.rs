@@ -193,6 +193,8 @@ impl Serve {
             EtcdPort::open(listener, security, admission, protocol_config, node)
         });
         let (sentinel, etcd) = (sentinel.transpose()?, etcd.transpose()?);
+        let config =
+            ClientPortConfig { host_names: self.startup().client_addresses(node.identity()), ..config };
         let client = ClientPort::open_api(client, security, admission, config, node.own_api())?;
         let observation = match metrics {
             Some(listener) => Some(Observation::open_with(listener, recorder, probes(node))?),

@@ -180,6 +180,21 @@ fn http_is_served_only_at_its_urls_and_for_listed_hosts() {
 }
 
 #[test]
+fn without_tls_a_website_gets_no_values_but_own_names_and_the_gateway_do() {
+    let folder = tempfile::tempdir().unwrap();
+    let member = start(folder.path(), "--advertise-client-urls http://db.shop.example:2379");
+    member.put("a", "1");
+    let send = |request: &str, host: &str, body: &str| {
+        let head = format!("{request} HTTP/1.0\r\nHost: {host}\r\nContent-Length: {}", body.len());
+        http::send(member.client, None, &format!("{head}\r\n\r\n{body}")).unwrap().0
+    };
+    let get = |host| send("GET /v1/keys/a?map=etcd", host, "");
+    assert_eq!(["news.example:2379", "db.shop.example", "etcd:2379"].map(get), [403, 200, 200]);
+    assert_eq!(send("POST /v3/kv/range", "alias.example", &key("a").to_string()), 200);
+    assert_eq!(send("GET /health", "alias.example", ""), 200);
+}
+
+#[test]
 fn a_client_that_pings_too_often_or_answers_no_ping_is_disconnected() {
     const START: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
     const PING: &[u8] = b"\0\0\x08\x06\0\0\0\0\0anything";

@@ -2,7 +2,6 @@
 //!
 //! | module | task |
 //! |---|---|
-//! | `local_names` | on request, refuses the host names of websites |
 //! | `gate` | reads a request within its limits and deadline, whether it is gRPC, Connect or plain HTTP |
 //! | `console` | serves the web console, and collects the status of all servers for it |
 //! | `services` | passes each call of `connectrpc` to the module that implements it |
@@ -15,7 +14,6 @@ pub(super) mod calls;
 pub(super) mod console;
 pub(super) mod gate;
 pub(crate) mod local;
-mod local_names;
 mod services;
 mod streams;
 
@@ -32,7 +30,6 @@ use self::calls::authorize::ProtectedNode;
 use self::console::{History, Overview};
 use self::gate::Gate;
 use self::gate::cluster_check::ClusterCheck;
-use self::local_names::LocalNames;
 use self::services::service::Service;
 use self::services::standard;
 use self::streams::{read, scan};
@@ -57,17 +54,6 @@ impl OwnApi {
     pub(crate) fn of<N: ReadAndWrite>(node: Arc<N>) -> Self {
         let limits = *node.limits();
         Self { limits, start: Box::new(|config, meters, stop| gate(node, config, meters, stop)) }
-    }
-
-    /// Refuses HTTP/1 requests for host names that a website could have.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn for_local_names(self) -> Self {
-        let Self { limits, start } = self;
-        Self {
-            limits,
-            start: Box::new(|config, meters, stop| Arc::new(LocalNames(start(config, meters, stop)))),
-        }
     }
 }
 

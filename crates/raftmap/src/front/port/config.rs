@@ -62,6 +62,9 @@ pub struct ClientPortConfig {
     /// Whether to serve browsers. A port that requires neither a certificate nor a token is open to every web page in a
     /// browser on this machine.
     pub serves_browsers: bool,
+    /// The names under which clients reach this server. Without TLS, HTTP/1 requests for other names are refused if a
+    /// website could have them.
+    pub host_names: Vec<String>,
     /// The audit log, which records refused requests and changes to the cluster.
     pub audit: Audit,
     /// Records the spans of traced requests.
@@ -116,6 +119,7 @@ impl Default for ClientPortConfig {
             backup_stall_timeout: Duration::from_secs(30),
             pipeline: PipelineLimits::default(),
             serves_browsers: true,
+            host_names: Vec::new(),
             audit: Audit::none(),
             tracer: Tracer::off(),
         }

@@ -286,6 +286,10 @@ impl<D: Dispatcher, N: ReadAndWrite> Handler for Gate<D, N> {
         )
     }
 
+    fn may_serve_a_page(&self, _request: &Request<Incoming>) -> bool {
+        self.calls.config.serves_browsers
+    }
+
     fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<AnyBody> {
         status_in_trailers(status::error(failure).into_http_response(request)).map(any_body)
     }

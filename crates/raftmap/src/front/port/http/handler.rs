@@ -27,7 +27,12 @@ pub(crate) trait Handler: Send + Sync {
     /// Whether a request for this path asks for health or status. It is served on a connection beyond the limit, too.
     fn is_probe(&self, path: &str) -> bool;
 
-    /// The response to a request with these headers on a connection that exceeds a limit.
+    /// Whether this request could be that of a web page, and get data. Without TLS, its host name is then checked.
+    fn may_serve_a_page(&self, _request: &Request<Incoming>) -> bool {
+        false
+    }
+
+    /// The response to a request with these headers that the server refuses, as on a connection that exceeds a limit.
     fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<AnyBody>;
 
     /// Lets the protocol wrap a connection, between TLS and HTTP.

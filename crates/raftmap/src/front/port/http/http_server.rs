@@ -19,10 +19,10 @@ use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use super::body;
 use super::connection::{self, CloseRequest, PortSettings, Version};
 use super::handler::Handler;
 use super::takeover::Duplex;
+use super::{body, host_names};
 use crate::api::{Code, Failure};
 use crate::front::port::callers::access::Caller;
 use crate::front::port::config::{ClientPortConfig, Security};
@@ -204,7 +204,17 @@ impl HttpServer {
         debug!(%caller, ?version, "connected");
         let handle = {
             let (handler, caller) = (Arc::clone(&self.handler), caller.clone());
-            move |request, stall| Arc::clone(&handler).handle(caller.clone(), request, stall)
+            let (config, is_plaintext) =
+                (Arc::clone(&self.settings.config), version == Version::FromFirstBytes);
+            move |request: Request<Incoming>, stall| {
+                if is_plaintext
+                    && let Some(failure) = host_names::refusal(&request, &config.host_names)
+                    && handler.may_serve_a_page(&request)
+                {
+                    return std::future::ready(handler.reject(request.headers(), &failure)).boxed();
+                }
+                Arc::clone(&handler).handle(caller.clone(), request, stall)
+            }
         };
         match connection::serve(io, version, &self.settings, pin!(close_request), Box::new(handle)).await {
             Ok(()) => debug!(%caller, "disconnected"),

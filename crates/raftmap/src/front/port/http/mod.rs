@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `http_server` | serves the admitted connections of a port, and rejects requests on those beyond its limit |
 //! | `handler` | what a protocol implements for that server |
+//! | `host_names` | keeps websites from a port without TLS |
 //! | `connection` | serves one connection, and closes it when it is idle or the server stops |
 //! | `cork`, `floods` | combine the writes of a connection, and guard against floods of frames |
 //! | `body`, `encoded`, `timeouts` | read a request within its limits of size and time |
@@ -20,6 +21,7 @@ mod cork;
 pub(crate) mod encoded;
 mod floods;
 pub(crate) mod handler;
+mod host_names;
 pub(crate) mod http_server;
 pub(crate) mod http_service;
 mod sending;
