@@ -206,6 +206,25 @@ async fn invalid_json_is_refused() {
     assert_eq!((failure.code.as_known(), failure.field.as_str()), (Some(Code::TOO_LARGE), "request"));
 }
 
+#[tokio::test]
+async fn an_unknown_field_of_json_is_refused_at_any_depth() {
+    let server = small_limits_server().await;
+    for (call, body, field) in [
+        ("Txn", r#"{"condition":[{"key":"YQ==","exists":false}],"then":[]}"#, "condition"),
+        ("Txn", r#"{"conditions":[{"key":"YQ==","exists":true,"revison":"7"}]}"#, "revison"),
+        ("Txn", r#"{"then":[{"put":{"key":"YQ=="},"ttlMs":"5"}]}"#, "ttlMs"),
+        ("Txn", r#"{"then":[{"put":{"key":"YQ==","ttl":"5"}}]}"#, "ttl"),
+        ("Put", r#"{"entries":[{"key":"YQ=="}],"mapName":"carts"}"#, "mapName"),
+    ] {
+        let failure = json_failure(&server.json(call, body).await.1);
+        assert_eq!(failure.code.as_known(), Some(Code::INVALID), "{body}");
+        assert!(failure.reason.contains(&format!("unknown field `{field}`")), "{body}: {}", failure.reason);
+    }
+    let both_spellings =
+        r#"{"request_id":"r","entries":[{"key":"YQ==","ttl_ms":5},{"key":"Yg==","ttlMs":"5"}]}"#;
+    assert_eq!(server.json("Put", both_spellings).await.0, StatusCode::OK);
+}
+
 /// The limit counts keys and values, whatever their encoding.
 #[tokio::test]
 async fn the_size_limit_is_the_same_in_every_encoding() {
