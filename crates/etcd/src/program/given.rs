@@ -7,6 +7,23 @@ use std::time::Duration;
 use super::flags::{self, Effect, Flag, OtherFlag};
 use super::values;
 
+/// The flags that restrict access. etcd ignores them if they are misspelled as variables, or set beside a configuration
+/// file, and then runs open.
+const RESTRICTING: [&str; 9] = [
+    "client-cert-auth",
+    "client-cert-allowed-hostname",
+    "client-crl-file",
+    "trusted-ca-file",
+    "peer-client-cert-auth",
+    "peer-cert-allowed-cn",
+    "peer-cert-allowed-hostname",
+    "peer-crl-file",
+    "peer-trusted-ca-file",
+];
+
+/// The most edits by which a misspelled name differs.
+const TYPOS_MAX: usize = 2;
+
 #[derive(Debug, Default)]
 pub(super) struct Given {
     /// No value is empty, and that of a switch is `true` or `false`.
@@ -53,15 +70,27 @@ impl Given {
         let mut unknown = Vec::new();
         for (variable, value) in variables.iter().filter(|(_, value)| !value.is_empty()) {
             let Some(name) = variable.strip_prefix("ETCD_") else { continue };
-            let flag = flags::find(&name.to_ascii_lowercase().replace('_', "-"));
-            match flag.filter(|flag| !["version", "help", "h"].contains(&flag.name)) {
-                None => unknown.push(variable.as_str()),
+            let name = name.to_ascii_lowercase().replace('_', "-");
+            match flags::find(&name).filter(|flag| !["version", "help", "h"].contains(&flag.name)) {
+                None => unknown.push((variable.as_str(), name)),
                 Some(flag) if self.values.contains_key(flag.name) => {
                     self.warnings.push(format!("{variable} is ignored, because --{} is set", flag.name));
                 }
                 Some(flag) => self.set(flag, value).map_err(|reason| format!("{variable}: {reason}"))?,
             }
         }
+        for (variable, name) in &unknown {
+            let is_meant = |flag: &&str| strsim::damerau_levenshtein(flag, name) <= TYPOS_MAX;
+            if let Some(flag) =
+                RESTRICTING.into_iter().find(is_meant).filter(|it| !self.values.contains_key(it))
+            {
+                let real = flag.to_ascii_uppercase().replace('-', "_");
+                return Err(format!(
+                    "the variable {variable} has no effect: rename it to ETCD_{real}, or unset it"
+                ));
+            }
+        }
+        let unknown: Vec<_> = unknown.into_iter().map(|(variable, _)| variable).collect();
         if !unknown.is_empty() {
             self.warnings
                 .push(format!("these variables name no flag, and are ignored: {}", unknown.join(", ")));
@@ -69,8 +98,16 @@ impl Given {
         Ok(())
     }
 
-    /// As in etcd, a file takes the place of all other settings of etcd.
-    pub(super) fn replaced_by(self, mut of_file: Self) -> Self {
+    /// As in etcd, a file takes the place of all other settings of etcd. Fails if that would lift a restriction.
+    pub(super) fn replaced_by(self, mut of_file: Self) -> Result<Self, String> {
+        let restricts = |given: &Self, name| given.text(name).is_some_and(|value| value != "false");
+        if let Some(name) =
+            RESTRICTING.into_iter().find(|name| restricts(&self, name) && !restricts(&of_file, name))
+        {
+            return Err(format!(
+                "--{name} has no effect beside --config-file: set it in that file, or remove the flag or its variable"
+            ));
+        }
         let ignored: Vec<_> = self.values.into_keys().filter(|name| *name != "config-file").collect();
         if !ignored.is_empty() {
             of_file.warnings.push(format!(
@@ -78,7 +115,7 @@ impl Given {
                 ignored.join(", ")
             ));
         }
-        Self { others: self.others, ..of_file }
+        Ok(Self { others: self.others, ..of_file })
     }
 
     /// An empty value restores the default.
@@ -226,6 +263,30 @@ mod tests {
             warnings.contains("ETCD_NAME is ignored") && warnings.ends_with(": ETCD_ROOT_PASSWORD"),
             "{warnings}"
         );
+    }
+
+    #[test]
+    fn a_restriction_takes_effect_or_refuses_the_start() {
+        let with = |arguments, variable: &str| {
+            of(arguments).unwrap().add_variables(&[(variable.to_owned(), "true".to_owned())])
+        };
+        assert!(
+            with("", "ETCD_CLIENT_CERT_AUHT").unwrap_err().contains("rename it to ETCD_CLIENT_CERT_AUTH")
+        );
+        assert_eq!(with("--client-cert-auth", "ETCD_CLIENT_CERT_AUHT"), Ok(()));
+        assert_eq!(with("", "ETCD_CLIENT_CERT_KEY"), Ok(()), "that of a start script");
+
+        let replace = |flags, file| of(flags).unwrap().replaced_by(of(file).unwrap()).map(drop);
+        assert!(
+            replace("--client-cert-auth", "--name a")
+                .unwrap_err()
+                .contains("--client-cert-auth has no effect")
+        );
+        assert_eq!(
+            replace("--client-cert-auth --trusted-ca-file a", "--client-cert-auth --trusted-ca-file b"),
+            Ok(())
+        );
+        assert_eq!(replace("--client-cert-auth=false --name b", "--name a"), Ok(()));
     }
 
     #[test]

@@ -83,7 +83,7 @@ impl Invocation {
                 .and_then(|file| file.take(yaml::BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
             read.map_err(|error| format!("cannot read {path}: {error}"))?;
             let of_file = yaml::parse(&bytes).map_err(|reason| format!("{path}: {reason}"))?;
-            given = given.replaced_by(of_file);
+            given = given.replaced_by(of_file)?;
         }
         Settings::of(given).map(|settings| Self::Serve(Box::new(settings)))
     }

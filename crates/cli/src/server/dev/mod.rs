@@ -106,6 +106,12 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 impl Dev {
     pub(crate) fn run(self) -> Result<(), Failure> {
         self.redis_limits.check(true)?;
+        if self.insecure_listen.is_some()
+            && super::variables::names().iter().any(|name| name == "RAFTMAP_USERS")
+        {
+            let reason = "RAFTMAP_USERS has no effect, and --insecure-listen lets everyone in: use `raftmap serve`, or unset it";
+            return Err(Failure::Usage(reason.to_owned()));
+        }
         logs::init(LogFormat::Text, "warn").map_err(|error| Failure::Usage(error.to_string()))?;
         if self.for_test {
             // A test runner may kill its whole process group. This fails only if the server has a group of its own.

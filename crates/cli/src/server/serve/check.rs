@@ -15,6 +15,7 @@ impl Serve {
     /// Checks whether the server could start, without starting it. Returns the result as text, with notes and warnings
     /// for the administrator.
     pub(crate) fn check(&self) -> Result<(String, Remarks), Failure> {
+        Self::check_variables()?;
         self.redis_limits.check(self.redis_listen.is_some())?;
         let warnings = self.settings.check()?;
         let mut remarks = self.security.remarks_on_users()?;

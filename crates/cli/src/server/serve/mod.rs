@@ -11,7 +11,7 @@ mod limits;
 mod members;
 mod ports;
 mod ready_file;
-mod redis_access;
+pub(super) mod redis_access;
 mod redis_limits;
 mod security;
 mod server;
@@ -125,6 +125,7 @@ fn parse_address(text: &str) -> Result<String, String> {
 
 impl Serve {
     pub(crate) fn run(self) -> Result<(), Failure> {
+        Self::check_variables()?;
         self.redis_limits.check(self.redis_listen.is_some())?;
         self.startup().check()?;
         let result = server::run(&self, &self.settings);
@@ -132,6 +133,12 @@ impl Serve {
             self.startup().discard_if_rejected(&self.data, reason)?;
         }
         result
+    }
+
+    /// Refuses a misspelled variable that would protect the server.
+    pub(super) fn check_variables() -> Result<(), Failure> {
+        let serve = super::settings::with_variables(Self::augment_args(clap::Command::new("serve")));
+        super::variables::check_spelling(&serve, &super::variables::names())
     }
 
     fn startup(&self) -> Startup {

@@ -81,6 +81,8 @@ fn a_setting_that_cannot_take_effect_is_refused_before_any_data_exists() {
         ("--requests-max=0", "at least 1"),
         ("--data=data", "--data is not supported in place of etcd: use --data-dir"),
         ("--users=users.toml", "etcdctl user"),
+        ("RAFTMAP_USERS=users.toml", "RAFTMAP_USERS has no effect in place of etcd: unset it"),
+        ("RAFTMAP_AUDIT_LOGS=audit", "rename it to RAFTMAP_AUDIT_LOG"),
         ("RAFTMAP_ACCEPT_LOSS=maybe", "--accept-loss"),
     ] {
         let mut command = server.command();

@@ -75,6 +75,7 @@ impl AsEtcd {
             Invocation::Version(text) => return output::line(text.trim_end()),
             Invocation::Serve(etcd) => etcd,
         };
+        super::Serve::check_variables()?;
         let (settings, warnings) = own.settings(&etcd, &variables).map_err(Failure::Usage)?;
         redirect_logs(&etcd.logs)?;
         let member = Member { etcd: &etcd, settings: &settings, warnings, is_rejected: Cell::new(false) };

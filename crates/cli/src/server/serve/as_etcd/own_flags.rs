@@ -54,6 +54,10 @@ const REFUSED: [(&str, &str); 32] = [
     ("log-format", "use --log-format with json or console"),
 ];
 
+/// The refused options that can restrict access. As variables, the others only cause a warning.
+const RESTRICTING: [&str; 7] =
+    ["users", "client-auth", "config", "client-listen", "peer-listen", "etcd-listen", "metrics-listen"];
+
 fn instead_of(name: &str) -> Option<&'static str> {
     REFUSED.iter().find(|(refused, _)| *refused == name).map(|(_, instead)| *instead)
 }
@@ -85,7 +89,7 @@ impl OwnFlags {
     }
 
     /// The settings from flags, then variables, then defaults. These differ where etcd's users expect it.
-    /// Also returns a warning for each refused variable.
+    /// Also returns a warning for each harmless variable without effect.
     pub(super) fn settings(
         &self,
         etcd: &Settings,
@@ -141,7 +145,9 @@ impl OwnFlags {
                 Some(instead) if source.starts_with("--") => {
                     return Err(format!("{source} is not supported in place of etcd: {instead}"));
                 }
-                // Version 0.2.0 started with such a variable, so an upgraded member must, too.
+                Some(instead) if RESTRICTING.contains(&name) => {
+                    return Err(format!("{source} has no effect in place of etcd: unset it, and {instead}"));
+                }
                 Some(instead) => warnings.push(format!("{source} has no effect in place of etcd: {instead}")),
             }
         }
