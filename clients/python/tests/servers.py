@@ -110,11 +110,23 @@ class Servers:
         for id in self._addresses:
             self.kill(id)
         if from_backup:
-            raftmap("recover", self.folder / "1", "--out", backup, "--yes")
+            # From a copy, because a recovered directory does not start again.
+            raftmap("recover", shutil.copytree(self.folder / "1", self.folder / "copy"), "--out", backup, "--yes")
         command = ("restore", backup, "--cluster", "test-2") if from_backup else ("init", "--cluster", "test")
         for id in self._addresses:
-            shutil.rmtree(self.folder / str(id))
+            (self.folder / str(id)).rename(self.folder / f"{id}.original")
             raftmap(*command, "--data", self.folder / str(id), "--id", id, *self._members)
+        for id in self._addresses:
+            self.start(id, wait=False)
+        for id in self._addresses:
+            self._until_ready(id)
+
+    def bring_back(self) -> None:
+        """Undoes `replace`."""
+        for id in self._addresses:
+            self.kill(id)
+            shutil.rmtree(self.folder / str(id))
+            (self.folder / f"{id}.original").rename(self.folder / str(id))
         for id in self._addresses:
             self.start(id, wait=False)
         for id in self._addresses:

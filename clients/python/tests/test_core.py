@@ -421,7 +421,7 @@ def test_a_lock_that_was_perhaps_taken_is_given_back(value: str | None) -> None:
 
 def test_the_age_of_a_lock_counts_from_the_sending_of_its_last_renewal() -> None:
     io = FakeIo({})
-    lease = Lease(io, 7, ttl=15, sent=-1, home=core(io, "a:1").home)
+    lease = Lease(io, 7, ttl=15, sent=-1)
     assert (lease.renewal_at, lease.ends_at) == (4, 9)
     assert run(lease.wait(4)) is False
     lease.renewed(4)
@@ -435,7 +435,7 @@ def test_the_age_of_a_lock_counts_from_the_sending_of_its_last_renewal() -> None
 
 def test_a_lock_grows_old_while_the_machine_is_suspended() -> None:
     io = FakeIo({})
-    lease = Lease(io, 7, ttl=15, sent=0, home=core(io, "a:1").home)
+    lease = Lease(io, 7, ttl=15, sent=0)
     io.suspended = 9
     assert not lease.is_lost
     assert run(lease.wait()) is True

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import itertools
 import time
-import warnings
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
@@ -43,8 +42,7 @@ def other(servers: Servers) -> Iterator[Client]:
 
 
 @pytest.fixture
-def client(servers: Servers, other: Client, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
-    monkeypatch.setattr("raftmap._callers._warned", set())
+def client(servers: Servers, other: Client) -> Iterator[Client]:
     with connect(servers) as client:
         yield client
 
@@ -73,6 +71,7 @@ def with_asyncio(servers: Servers, main: Callable[[Any, Any], Any], timeout: flo
         (lambda client, stock: stock.update({"a": 2}), "tx[map].put"),
         (lambda client, stock: stock.update("a", abs), "tx[map].add"),
         (lambda client, stock: stock.transact(["a"], len), "pass its `tx` on"),
+        (lambda client, stock: stock.pop("a"), "tx[map].pop"),
         (lambda client, stock: stock.popitem(), "tx[map].pop"),
         (lambda client, stock: stock.setdefault("a", 2), "tx[map].setdefault"),
         (lambda client, stock: stock.expire("a", 99), "tx[map].expire"),
@@ -91,37 +90,33 @@ def with_asyncio(servers: Servers, main: Callable[[Any, Any], Any], timeout: flo
         (lambda client, stock: client.lock("b").acquire().release(), "lock.transact"),
     ],
 )
-def test_a_call_beside_tx_warns_once_at_its_line(
+def test_a_call_beside_tx_fails_and_nothing_is_written(
     client: Client, stock: Any, call: str, escape: Any, advice: str
 ) -> None:
-    with pytest.warns(UserWarning, match=r"raftmap\.outside_transaction\(\)") as warned:  # noqa: PT031
-        for _ in range(2):
-            stock.clear()
-            stock["a"] = 1
-            CALLS[call](client, stock, lambda: escape(client, stock))
-    assert [(each.filename, each.lineno) for each in warned] == [(__file__, escape.__code__.co_firstlineno)]
-    assert advice in str(warned[0].message)
+    with pytest.raises(RuntimeError, match=r"raftmap\.outside_transaction\(\)") as error:
+        CALLS[call](client, stock, lambda: escape(client, stock))
+    assert advice in str(error.value)
+    assert dict(stock.range()) == {"a": 1}
 
 
 @pytest.mark.parametrize("call", CALLS)
-def test_what_is_meant_or_unrelated_does_not_warn(client: Client, stock: Any, other: Client, call: str) -> None:
+def test_what_is_meant_or_unrelated_is_not_refused(client: Client, stock: Any, other: Client, call: str) -> None:
     def body() -> None:
         with outside_transaction():
-            stock["meant"] = len(stock)
+            stock["meant"], stock["x"], stock["y"] = len(stock), 0, 0
+            assert (stock.pop("x"), stock.delete_range("y")) == (0, 1)
         other.put("other", "1")
         with ThreadPoolExecutor(1) as threads, stock.mirror() as mirror:
             threads.submit(stock.put, "thread", mirror["a"]).result()
 
-    with warnings.catch_warnings():
-        warnings.simplefilter("error")
-        CALLS[call](client, stock, body)
+    CALLS[call](client, stock, body)
     assert dict(stock.range()) == {"a": 1, "meant": 1, "other": 1, "own": 1, "thread": 1}
 
 
 def test_the_explicit_form_covers_no_inner_function_and_allows_nothing_new(client: Client, stock: Any) -> None:
     def outer(tx: Any) -> None:
         with outside_transaction():
-            with pytest.warns(UserWarning, match="tx"):
+            with pytest.raises(RuntimeError, match="tx"):
                 client.transact(lambda _: stock.get("b"))
             with pytest.raises(RuntimeError, match="from the function that updates it"):
                 stock["a"] = sum(tx[stock].values(limit=1)) + 1
@@ -130,10 +125,8 @@ def test_the_explicit_form_covers_no_inner_function_and_allows_nothing_new(clien
     assert stock["a"] == 1
 
 
-def test_tasks_warn_at_the_line_that_waits_for_them_and_only_while_the_function_runs(
-    servers: Servers, client: Client
-) -> None:
-    async def main(client: Any, stock: Any) -> int:
+def test_the_tasks_of_a_function_are_refused_only_while_it_runs(servers: Servers, client: Client) -> None:
+    async def main(client: Any, stock: Any) -> None:
         is_running, is_over, later = asyncio.Event(), asyncio.Event(), []
 
         async def get_after(event: asyncio.Event) -> None:
@@ -141,9 +134,9 @@ def test_tasks_warn_at_the_line_that_waits_for_them_and_only_while_the_function_
             await stock.get("a")
 
         async def function(tx: Any) -> None:
-            await asyncio.gather(stock.get("a"), client.get("a"))
-            await asyncio.wait_for(stock.put("b", 1), PATIENCE)
-            await anext(stock.keys())
+            calls = [stock.get("a"), client.get("a"), stock.put("b", 1), anext(stock.keys()), stock.delete_range("a")]
+            for error in await asyncio.gather(*calls, return_exceptions=True):
+                assert "outside_transaction" in str(error)
             with outside_transaction():
                 await asyncio.gather(stock.get("a"))
             later.append(asyncio.ensure_future(get_after(is_over)))
@@ -154,11 +147,9 @@ def test_tasks_warn_at_the_line_that_waits_for_them_and_only_while_the_function_
         await client.transact(function)
         is_over.set()
         await later[0]
-        return function.__code__.co_firstlineno
+        assert [key async for key in stock] == ["a"]
 
-    with pytest.warns(UserWarning, match="outside_transaction") as warned:
-        line = with_asyncio(servers, main)
-    assert [(each.filename, each.lineno - line) for each in warned] == [(__file__, 1), (__file__, 2), (__file__, 3)]
+    with_asyncio(servers, main)
 
 
 def test_functions_whose_body_would_not_run_are_refused(client: Client, stock: Any) -> None:

@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import asyncio
+import itertools
 import json
+import os
 from collections.abc import Callable
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -12,7 +14,7 @@ import pytest
 from fakes import SILENT, FakeIo, FakeServer, core, failure, members
 from servers import PATIENCE, Servers, until
 
-from raftmap import Client, NotApplied, put
+from raftmap import AsyncClient, Client, NotApplied, put
 from raftmap import _calls as calls
 from raftmap._blocking import run
 from raftmap._home import ABSENT, HEADER, Home, Mark, Sighting
@@ -23,15 +25,11 @@ GET = calls.get("a", False, 0)
 
 @pytest.mark.parametrize("case", CASES.values(), ids=CASES.keys())
 def test_the_cases_of_all_clients_hold(case: Any) -> None:
-    home, successor = Home(case["given"], Mark()), None
-    for responses in case["rounds"]:
-        assert successor is None
-        seen = []
-        for server, name, identity, leader, verdict in map(str.split, responses):
-            seen.append(Sighting(server, Mark(identity.replace("absent", ABSENT), name), leader == "led", list("abc")))
-            assert home.judge(seen[-1]).name.lower() == verdict, seen[-1]
-        successor = home.successor(seen)
-    assert (successor is not None) == case["moves"]
+    home = Home(case["given"])
+    for response in itertools.chain.from_iterable(case["rounds"]):
+        server, name, identity, _, verdict = response.split()
+        seen = Sighting(server, Mark(identity.replace("absent", ABSENT), name), list("abc"))
+        assert home.judge(seen).name.lower() == verdict, seen
 
 
 def test_a_learned_address_that_leads_to_another_cluster_is_not_used(kind: Any, start: Callable[..., Servers]) -> None:
@@ -42,50 +40,66 @@ def test_a_learned_address_that_leads_to_another_cluster_is_not_used(kind: Any, 
         client.clear()
         client.put("theirs", "2")
         far.kill(1)
-        with pytest.raises(NotApplied, match="another cluster"):
+        with pytest.raises(NotApplied, match="another cluster") as error:
             client.get("mine", timeout=2)
+        assert not error.value.code, "its own cluster is only down"
         assert [entry.key for entry in neighbor.scan()] == [b"mine"]
 
 
 @pytest.mark.parametrize("from_backup", [False, True], ids=["new", "restored"])
-def test_in_another_cluster_watches_start_again_and_locks_are_lost(
+def test_calls_fail_in_another_cluster_and_work_again_in_their_own(
     kind: Any, start: Callable[..., Servers], from_backup: bool
 ) -> None:
     servers = start(size=1, tls=False)
     with kind(servers.endpoints, timeout=PATIENCE) as client, client.watch("key/") as watch:
-        for _ in range(20):
-            client.put("key/old", "1")
+        client.put("key/old", "1")
         assert next(watch).reset
-        lock = client.lock("lock", ttl=600)
-        lock.acquire()
-        servers.replace(from_backup=from_backup)
-        assert not lock.transact([put("key/guarded", "1")]).succeeded
-        until("the loss of the lock", lambda: lock.is_lost)
-        lock.release()
-        client.put("key/new", "2")
-        changes = next(watch)
-        assert changes.reset
-        assert [change.key for change in changes.changes] == [b"key/new", b"key/old"][: 1 + from_backup]
+        with client.lock("lock", ttl=600) as lock:
+            servers.replace(from_backup=from_backup)
+            for call in (
+                lambda: client.put("key/new", "2", timeout=1),
+                lambda: client.get("key/old", stale=True, timeout=1),
+                lambda: list(client.scan(timeout=1)),
+                lambda: next(client.watch(timeout=1)),
+                lambda: lock.transact([put("key/new", "2")], timeout=1),
+            ):
+                assert_is_refused(call)
+            with Client(servers.endpoints, timeout=PATIENCE) as restarted:
+                assert restarted.get("key/new") is None
+            servers.bring_back()
+            assert lock.transact([put("key/new", "3")]).succeeded
+        # After its restart, the server may send all entries again, perhaps before the write.
+        changes = (change for batch in watch for change in batch.changes)
+        assert next(change.entry.value for change in changes if change.key == b"key/new") == b"3"
 
 
-def test_an_update_does_not_trust_a_revision_of_the_replaced_cluster(start: Callable[..., Servers]) -> None:
+def assert_is_refused(call: Callable[[], object]) -> None:
+    def is_refused() -> bool:
+        with pytest.raises(NotApplied) as error:
+            call()
+        # On a busy machine, the call can end before any server responds.
+        return "stays with its own: if the cluster was restored or replaced on purpose, restart" in str(error.value)
+
+    until("the refusal", is_refused)
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_a_fork_and_another_event_loop_stay_with_the_cluster(start: Callable[..., Servers]) -> None:
     servers = start(size=1, tls=False)
-
-    def set_first(value: int) -> None:
-        with Client(servers.endpoints) as other:
-            other.typed("counts", str, int)["n"] = value
-
-    def add(values: dict[str, int]) -> None:
-        if values["n"] == 1:
-            servers.replace(from_backup=False)
-            set_first(100)
-        values["n"] += 1
-
-    set_first(1)
+    async_client = AsyncClient(servers.endpoints, timeout=PATIENCE)
+    asyncio.run(async_client.put("a", "1"))
     with Client(servers.endpoints, timeout=PATIENCE) as client:
-        counts = client.typed("counts", str, int)
-        counts.transact(["n"], add)
-        assert counts["n"] == 101
+        client.get("a")
+        servers.replace(from_backup=False)
+        assert_is_refused(lambda: asyncio.run(async_client.get("a", timeout=1)))
+        if not (child := os.fork()):
+            try:
+                assert_is_refused(lambda: client.get("a", timeout=1))
+                os._exit(0)
+            finally:
+                os._exit(1)
+        assert os.waitpid(child, 0)[1] == 0
+    asyncio.run(async_client.close())
 
 
 def fake(identity: str, *addresses: str) -> FakeServer:
@@ -102,14 +116,25 @@ def test_a_silent_refusing_or_older_stranger_gets_no_request(response: Any) -> N
     assert {name for name, _ in stranger.requests} == {"Members"}
 
 
-def test_calls_with_short_timeouts_find_a_new_cluster_behind_one_connection() -> None:
+@pytest.mark.parametrize("stranger", [fake("2", "b:1"), FakeServer(Members=failure("UNAUTHENTICATED"))])
+def test_one_foreign_endpoint_fails_no_call(stranger: FakeServer) -> None:
+    own = fake("1", "a:1")
+    client = core(FakeIo({"a:1": own, "b:1": stranger}), "a:1,b:1")
+    client._cluster._current = client._cluster.servers()[0]
+    responses = iter([failure("NO_LEADER"), {"results": [{}]}])
+    own.calls["Get"] = lambda _: next(responses)
+    assert run(client.call(GET, None)) is None
+    assert {name for name, _ in stranger.requests} == {"Members"}
+
+
+def test_behind_one_connection_the_client_waits_for_its_cluster() -> None:
     proxy = fake("1", "proxy:1", "a:1", "b:1")
     client = core(FakeIo({"proxy:1": proxy, "a:1": SILENT, "b:1": SILENT}), "proxy:1")
     run(client.call(GET, None))
-    assert proxy.received_headers[HEADER] == "1"
-    proxy.headers[HEADER] = "2"
-    proxy.calls["Get"] = lambda _: {"results": [{}]} if proxy.received_headers[HEADER] == "2" else failure("NODE_UNFIT")
-    for _ in range(20):
-        with suppress(NotApplied):
-            run(client.call(GET, 0.3))
-    assert run(client.call(GET, 0.3)) is None
+    found, proxy.headers[HEADER] = proxy.calls["Get"], "2"
+    proxy.calls["Get"] = failure("NODE_UNFIT", field=HEADER)
+    with pytest.raises(NotApplied, match="the servers at proxy:1 belong to another cluster") as error:
+        run(client.call(GET, None))
+    assert (error.value.code, error.value.field) == ("NODE_UNFIT", HEADER)
+    proxy.calls["Get"], proxy.headers[HEADER] = found, "1"
+    assert run(client.call(GET, 60)) is None

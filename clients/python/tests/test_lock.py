@@ -3,18 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import multiprocessing
 import os
 import signal
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from typing import Any
 
 import pytest
+from mock_server import MockServer
 from servers import PATIENCE, Servers, until
 
-from raftmap import AsyncClient, Client, NotFree, _core, absent, get, has_value, present, put
+from raftmap import AsyncClient, Client, NotApplied, NotFree, _core, absent, get, has_value, present, put
 
 Start = Callable[..., Servers]
 
@@ -140,6 +143,54 @@ def test_a_lock_that_somebody_took_away_is_lost(client: Any) -> None:
         assert lock.transact([put("a", "1")]).succeeded is False
         assert client.get("a") is None
     assert client.get("lock").text == "stolen"
+
+
+@pytest.mark.parametrize("is_known", [False, True], ids=["the release finds it", "the client knows"])
+def test_a_loss_that_the_program_has_not_seen_fails_the_block(client: Any, is_known: bool) -> None:
+    def work(error: Exception | None = None) -> None:
+        with client.lock("lock", ttl=600) as lock:
+            assert not any([lock.is_lost, lock.lost.is_set(), lock.lost.wait(0)])
+            client.delete("lock")
+            if is_known:
+                lock.transact([put("a", "1")])
+            if error:
+                raise error
+
+    with pytest.raises(NotApplied, match="the lock 'lock' is lost"):
+        work()
+    with pytest.raises(KeyError):
+        work(KeyError())
+
+
+@pytest.mark.parametrize(
+    "look", [lambda lock: lock.is_lost, lambda lock: lock.lost.is_set(), lambda lock: lock.lost.wait(0), None]
+)
+def test_a_release_reports_only_a_loss_that_the_program_has_not_seen(client: Any, suspend: Any, look: Any) -> None:
+    lock = client.lock("lock", ttl=3600).acquire()
+    client.put("lock", "next")
+    suspend(3600)
+    with nullcontext() if look and look(lock) else pytest.raises(NotApplied, match="is lost"):
+        lock.release()
+    lock.release()
+    assert client.get("lock").text == "next"
+
+
+def test_a_lock_that_was_held_to_the_end_does_not_raise(client: Any, suspend: Any) -> None:
+    """Its renewals are overdue, but the release finds its token."""
+    with client.lock("lock", ttl=3600):
+        suspend(3000)
+    assert client.get("lock") is None
+
+
+def test_a_lock_that_expires_during_its_release_does_not_raise(kind: Any, suspend: Any) -> None:
+    def respond(request: Any) -> Any:
+        if "delete" not in request["then"][0]:
+            return {"revision": "5", "succeeded": True, "results": [{}]}
+        suspend(3600)
+        return {"revision": "6"}
+
+    with MockServer(Txn=respond) as server, kind(server.address, timeout=math.inf) as client:
+        client.lock("lock", ttl=3600).acquire().release()
 
 
 def test_a_lock_is_lost_while_no_server_responds(start: Start, kind: Any) -> None:

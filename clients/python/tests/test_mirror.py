@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import multiprocessing
+import time
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Any
 
 import pytest
+from fakes import DELAY, SILENT, failure
 from mock_server import MockServer
-from servers import PATIENCE, Servers
+from servers import PATIENCE, Servers, until
 
-from raftmap import AsyncClient, AsyncMirror, Client, NotApplied
+from raftmap import AsyncClient, AsyncMirror, Change, Changes, Client, NotApplied
+from raftmap._mirror_clock import MirrorClock
 
 
 def test_a_mirror_follows_every_change(client: Any) -> None:
@@ -44,6 +49,95 @@ def test_a_mirror_keeps_what_it_has_while_no_server_responds() -> None:
         assert entry_kept.value == b"1"
         assert mirror.age > 0.5
         assert {request["map"] for request in server.requests_of("WatchPage")} == {"carts"}
+
+
+def loaded(**entry: str) -> dict[str, Any]:
+    change = {"cause": "PUT", "revision": "5", "entry": {"key": "YQ==", "value": "MQ==", "revision": "5", **entry}}
+    return {"through": "5", "reset": True, "clusterTimeMs": "1000", "changes": [change]}
+
+
+def succeeds(read: Callable[[], object]) -> bool:
+    with suppress(NotApplied):
+        return bool(read())
+    return False
+
+
+@pytest.mark.parametrize("later", [SILENT, {"through": "5", "clusterTimeMs": "1000", DELAY: 0.1}], ids=["cut", "idle"])
+def test_an_entry_expires_without_a_message(kind: Any, later: Any) -> None:
+    """It was set long before the mirror has loaded, and nothing was written since."""
+    page = loaded(expiresAtMs="3600000")
+    with (
+        MockServer(
+            WatchPage=lambda request: page if request["after"] == "0" else later, Time={"clusterTimeMs": "3599000"}
+        ) as server,
+        kind(server.address, timeout=PATIENCE) as client,
+        client.typed("m", str, int).mirror() as mirror,
+    ):
+        until("the expiry", lambda: mirror.get("a") is None)
+        assert list(mirror.items()) == []
+
+
+def test_the_clock_runs_on_but_follows_the_cluster() -> None:
+    def page(time_ms: int, *changes: Change) -> Changes:
+        return Changes(False, list(changes), 5, time_ms)
+
+    clock = MirrorClock(1000, 1000, 0).after(page(1000), 60, is_prompt=True)
+    assert clock.time_ms(61) == 62_000
+    assert clock.after(page(62_000), 63, is_prompt=True).time_ms(63) == 64_000
+    # The cluster's time has stalled.
+    assert clock.after(page(2000), 63, is_prompt=True).time_ms(63) == 5000
+    assert clock.after(page(2000, Change(b"a", "deleted", None, 5)), 63, is_prompt=True).time_ms(63) == 2000
+
+
+def test_a_key_that_is_renewed_stays(client: Any) -> None:
+    with client.lock("m/lock", ttl=6), client.mirror("m/") as mirror:
+        first = mirror.get("m/lock").expires_at_ms
+        until("renewals beyond the first expiry", lambda: mirror.get("m/lock").expires_at_ms > first + 6000)
+
+
+@pytest.mark.parametrize("code", ["DENIED", "UNAUTHENTICATED"])
+def test_a_refused_mirror_raises_until_it_is_current_again(
+    kind: Any, code: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    responses = [failure(code)]
+    with (
+        MockServer(WatchPage=lambda request: loaded() if request["after"] == "0" else responses[-1]) as server,
+        kind(server.address, timeout=PATIENCE) as client,
+        client.typed("m", str, int).mirror() as mirror,
+    ):
+        began = time.monotonic()
+        for read in (lambda: mirror.changed(timeout=PATIENCE), lambda: mirror.get("a"), lambda: list(mirror.items())):
+            with pytest.raises(NotApplied, match=code):
+                read()
+        until("further attempts", lambda: len(server.requests_of("WatchPage")) > 3)
+        assert time.monotonic() - began > 0.5, "it does not pause"
+        responses.append({"through": "6", DELAY: 0.1})
+        until("the mirror is current", lambda: succeeds(lambda: mirror.get("a") == 1))
+    assert len([record for record in caplog.records if "a mirror" in record.message]) == 1
+
+
+def test_a_mirror_waits_for_its_own_cluster(kind: Any, start: Callable[..., Servers]) -> None:
+    servers = start(size=1, tls=False)
+    with Client(servers.endpoints, timeout=PATIENCE) as owner, kind(servers.endpoints, timeout=3) as client:
+        owner.put("a", "1")
+        with client.mirror() as mirror:
+            servers.replace(from_backup=False)
+            until("the refusal", lambda: not succeeds(mirror.entries))
+            with pytest.raises(NotApplied, match="another cluster"):
+                mirror.get("a")
+            servers.bring_back()
+            owner.put("a", "2")
+            until("the change", lambda: succeeds(lambda: mirror.get("a").value == b"2"))
+
+
+def test_a_mirror_whose_event_loop_has_ended_says_so(servers: Servers) -> None:
+    client = AsyncClient(servers.endpoints, certs=servers.certs, timeout=PATIENCE)
+    mirror = asyncio.run(client.mirror("ended/"))
+    with pytest.raises(RuntimeError, match="event loop that keeps running"):
+        mirror.get("ended/a")
+    asyncio.run(mirror.close())
+    assert mirror.get("ended/a") is None
+    asyncio.run(client.close())
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from conftest import _collect
 from mock_server import MockServer
-from servers import PATIENCE, Servers
+from servers import PATIENCE
 
 from raftmap import AsyncClient, Client
 
@@ -27,7 +27,10 @@ def server() -> Iterator[MockServer]:
         results = [{}] * len(request.get("then", ()))
         return {"revision": str(next(revisions)), "succeeded": True, "deleted": "1", "results": results}
 
-    reads = {"Get": {"results": [{"entry": ENTRY}]}, "Scan": PAGE, "ScanPage": PAGE, "Count": {"keys": 1, "done": True}}
+    def get(request: Any) -> Any:
+        return {"revision": "1", "ranges": [{"keys": "1"}]} if "ranges" in request else {"results": [{"entry": ENTRY}]}
+
+    reads = {"Get": get, "Scan": PAGE, "ScanPage": PAGE, "Count": {"keys": 1, "done": True}}
     with MockServer(**reads, **dict.fromkeys(["Put", "Delete", "Txn", "DropMap", "Commit"], write)) as server:
         yield server
 
@@ -71,6 +74,7 @@ def test_each_kind_of_write_counts_and_reads_linearizably(server: MockServer) ->
             lambda: stale.update("a", lambda count: count + 1, default=0),
             lambda: stale.transact(["a"], lambda found: found.update(a=2)),
             lambda: client.transact(lambda tx: tx[stale].put("a", tx[stale]["a"] + 1)),
+            lambda: stale.pop("a"),
             lambda: stale.delete_range(prefix="a"),
         ]
         assert stale.setdefault("a", 2) == 1
@@ -96,18 +100,3 @@ def test_a_write_in_another_event_loop_counts(server: MockServer) -> None:
     asyncio.run(stale.put("a", 1))
     asyncio.run(read())
     assert freshness(server) == {("STALE", 10)}
-
-
-@pytest.mark.parametrize("from_backup", [False, True], ids=["new", "restored"])
-def test_the_revisions_of_a_replaced_cluster_do_not_count(
-    kind: Any, start: Callable[..., Servers], from_backup: bool
-) -> None:
-    servers = start(size=1, tls=False)
-    with kind(servers.endpoints, timeout=PATIENCE) as client:
-        stale = client.typed("m", str, int).stale()
-        for count in range(20):
-            stale.put("a", count)
-        servers.replace(from_backup=from_backup)
-        assert stale.get("a") == (19 if from_backup else None)
-        stale.put("a", 20)
-        assert list(stale.range()) == [("a", 20)]

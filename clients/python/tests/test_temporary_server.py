@@ -12,7 +12,7 @@ import sys
 import types
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from http.client import HTTPConnection
 from pathlib import Path
 
@@ -22,6 +22,7 @@ from servers import BINARY, PATIENCE, Servers, until
 
 from raftmap import AsyncClient, Client, NotApplied, _isolation, _server_process
 from raftmap._endpoints import Endpoint, parse
+from raftmap._settings import redirected
 from raftmap.testing import TemporaryServer
 
 PAGE = Path(__file__).parents[3] / "docs/test-servers.md"
@@ -307,6 +308,89 @@ def test_clients_from_the_import_use_the_fixture_or_fail(
     monkeypatch.setenv("PYTHONPATH", str(Path(__file__).parent))
     (tmp_path / "test_shop.py").write_text(SHOP)
     assert "\n3 passed in" in run_pytest(tmp_path, "test_shop.py")
+
+
+WORK = """
+import asyncio, os
+from raftmap import AsyncClient, Client, NotApplied
+
+def write(endpoint=None):
+    # An interpreter of a pool cannot have the threads of a Client.
+    async def put():
+        async with AsyncClient(endpoint, timeout=60) if endpoint else AsyncClient.from_environment() as client:
+            return bool(await client.put("a", "1"))
+    try:
+        return asyncio.run(put())
+    except NotApplied as error:
+        assert "may be a real cluster" in str(error)
+        return False
+"""
+WORKERS = """
+import multiprocessing, os, subprocess, sys, pytest
+from concurrent.futures import InterpreterPoolExecutor, ProcessPoolExecutor, ThreadPoolExecutor
+from raftmap import Client, NotApplied
+from raftmap.testing import TemporaryServer
+from work import write
+
+REAL, client = os.environ["RAFTMAP_ENDPOINTS"], Client.from_environment()
+fork_server = multiprocessing.get_context("forkserver")
+with ProcessPoolExecutor(1, fork_server) as pool:
+    pool.submit(os.getpid).result()
+POOLS = [ProcessPoolExecutor(1, multiprocessing.get_context(name)) for name in (None, "forkserver", "spawn", "fork")]
+leftover = ThreadPoolExecutor(1)
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+@pytest.mark.parametrize("pool", [*POOLS, InterpreterPoolExecutor(1)])
+def test_a_worker(raftmap_client, pool):
+    with pool:
+        assert list(pool.map(write, [None, REAL])) == [True, False]
+    assert raftmap_client.get("a")
+
+def test_without_the_fixture(monkeypatch):
+    with TemporaryServer() as server, ProcessPoolExecutor(1) as pool:
+        assert list(pool.map(write, [None, server.endpoint])) == [False, True]
+    # Now only an earlier client tells that the address is real.
+    monkeypatch.delenv("RAFTMAP_ENDPOINTS")
+    with TemporaryServer():
+        subprocess.run([sys.executable, "-c", f"import work; assert not work.write({REAL!r})"], check=True)
+
+def test_a_thread_is_started(raftmap_client):
+    assert leftover.submit(client.put, "a", "1").result()
+
+def test_afterwards():
+    with leftover, pytest.raises(NotApplied, match="was started while a test server ran"):
+        leftover.submit(client.put, "a", "1").result()
+    with ProcessPoolExecutor(1, fork_server) as pool, ThreadPoolExecutor(1) as threads:
+        assert pool.submit(os.getppid).result() != os.getpid()
+        assert threads.submit(client.get, "a").result() is None
+    subprocess.run([sys.executable, "-c", "import raftmap; raftmap.Client.from_environment().get('a')"], check=True)
+"""
+
+
+def test_workers_and_threads_do_not_reach_a_real_cluster(
+    start: Callable[..., Servers], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    real = start(size=1, tls=False)
+    for name, value in {"ENDPOINTS": real.address(1), "INSECURE": "true", "TIMEOUT_MS": "60000"}.items():
+        monkeypatch.setenv(f"RAFTMAP_{name}", value)
+    monkeypatch.setenv("PYTHONPATH", str(tmp_path), prepend=os.pathsep)
+    (tmp_path / "work.py").write_text(WORK)
+    (tmp_path / "test_workers.py").write_text(WORKERS)
+    output = run_pytest(tmp_path, "test_workers.py")
+    assert "\n8 passed in" in output, output
+
+
+def test_a_transaction_does_not_continue_after_a_redirection(
+    start: Callable[..., Servers], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAFTMAP_ENDPOINTS", start(size=1, tls=False).address(1))
+    monkeypatch.setenv("RAFTMAP_INSECURE", "true")
+    with Client.from_environment(timeout=PATIENCE) as client, ExitStack() as test:
+        stock = client.typed("stock", str, int)
+        test.enter_context(redirected(test.enter_context(TemporaryServer()).endpoint))
+        with pytest.raises(NotApplied, match="a test server has started or stopped"):
+            client.transact(lambda tx: (tx[stock].put("a", 1), test.close()))
+        assert not stock
 
 
 def test_only_test_servers_and_a_tests_own_local_ports_are_reached(

@@ -111,7 +111,7 @@ def test_a_transaction_sees_its_own_writes(shop: Shop) -> None:
     assert (dict(shop.stock.range()), shop.carts["ann"]) == ({"milk": 3, "new": 1}, Cart("milk"))
 
 
-def test_a_change_after_a_swap_is_stored_as_in_release_0_4(shop: Shop) -> None:
+def test_a_change_after_a_set_to_one_key_is_stored(shop: Shop) -> None:
     def swap(tx: Any) -> None:
         carts = tx[shop.carts]
         ann, bob = carts["ann"], carts["bob"]
@@ -119,9 +119,24 @@ def test_a_change_after_a_swap_is_stored_as_in_release_0_4(shop: Shop) -> None:
         bob.item = "bread"
 
     shop.carts["bob"] = Cart("milk")
-    with pytest.warns(UserWarning, match="changed an object after setting it"):
-        shop.transact(swap)
+    shop.transact(swap)
     assert dict(shop.carts.range()) == {"ann": Cart("bread"), "bob": Cart("tea")}
+
+
+def test_a_change_after_a_set_to_several_keys_is_refused(shop: Shop) -> None:
+    def share(carts: Any, sets_again: bool) -> None:
+        carts["bob"] = carts["eve"] = cart = Cart("milk")
+        cart.item = "bread"
+        if sets_again:
+            carts["bob"] = carts["eve"] = cart
+
+    with pytest.raises(TypeError, match="changed an object after setting it"):
+        shop.transact(lambda tx: share(tx[shop.carts], False))
+    with pytest.raises(TypeError, match="changed an object after setting it"):
+        shop.carts.transact(["bob", "eve"], lambda carts: share(carts, False))
+    assert list(shop.carts) == ["ann"]
+    shop.transact(lambda tx: share(tx[shop.carts], True))
+    assert shop.carts.get_many(["bob", "eve"]) == [Cart("bread")] * 2
 
 
 def test_read_keys_keep_their_expiry_and_unknown_fields(shop: Shop) -> None:

@@ -20,7 +20,7 @@ import pytest
 from mock_server import MockServer
 from servers import PATIENCE, Servers, until
 
-from raftmap import AsyncClient, Client, DecodeError, NotApplied, OutcomeUnknown, _calls
+from raftmap import AsyncClient, Client, DecodeError, outside_transaction
 
 STORED = json.loads((Path(__file__).parents[3] / "tests/typed/stored.json").read_text(encoding="utf-8"))
 TUPLES = json.loads((Path(__file__).parents[3] / "tests/typed/tuple-keys.json").read_text(encoding="utf-8"))
@@ -129,20 +129,6 @@ def test_a_range_is_paged_counted_and_deleted(typed: Any) -> None:
     with pytest.raises(ValueError, match="use `clear`"):
         numbers.delete_range()
     assert list(numbers.keys(after=-3)) == [-2, -1, 998]
-
-
-def test_a_range_that_is_partly_deleted_has_an_unknown_outcome(
-    typed: Any, raw: Client, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    numbers, requests, delete_many = typed(int, int), itertools.count(), _calls.delete_many
-    numbers.update(dict.fromkeys(range(300), 0))
-    # The servers refuse the empty key.
-    monkeypatch.setattr(_calls, "delete_many", lambda keys: delete_many([b""] if next(requests) else keys))
-    with pytest.raises(OutcomeUnknown, match=r"only \d+ keys of the range were deleted") as error:
-        numbers.delete_range(0)
-    assert f"only {300 - numbers.count()} keys" in str(error.value)
-    with pytest.raises(NotApplied):
-        numbers.delete_range(0)
 
 
 def test_a_prefix_is_watched_mirrored_counted_and_deleted(typed: Any) -> None:
@@ -325,12 +311,11 @@ def test_a_value_of_another_type_names_its_key(typed: Any, raw: Client, name: st
     for read in (lambda: stock.get("bad"), lambda: list(stock.items()), lambda: stock.update("bad", lambda _: 1)):
         with pytest.raises(DecodeError, match=f"key 'bad' of the map '{name}': value must be int, not str") as error:
             read()
-        assert not error.value.is_removed
     assert list(stock.keys()) == ["bad", "good"]
-    with pytest.raises(DecodeError, match="removed the key 'bad'") as error:
+    with pytest.raises(DecodeError, match="cannot read the key 'bad'") as error:
         stock.pop("bad")
     sent = pickle.loads(pickle.dumps(error.value))
-    assert (sent.map, sent.key, sent.value, sent.is_removed, raw.get("bad")) == (name, b"bad", b'"x"', True, None)
+    assert (sent.map, sent.key, sent.value, sent.is_removed) == (name, b"bad", b'"x"', False)
 
 
 def test_a_watch_and_a_mirror_continue_after_a_value_of_another_type(typed: Any, raw: Client) -> None:
@@ -432,8 +417,8 @@ def test_a_function_cannot_write_its_own_key(raw: Client, name: str) -> None:
     for nested in (lambda _: same.update("a", lambda _: 1), lambda _: same.put("a", 1), lambda _: same.pop("a", 1)):
         with pytest.raises(RuntimeError, match="key 'a' from the function that updates it"):
             stock.update("a", nested)
-    with pytest.warns(UserWarning, match="outside_transaction"):
-        assert stock.update("a", lambda _: same.update("b", lambda _: same.get("a", 5))) == 5
+    meant = outside_transaction()
+    assert stock.update("a", meant(lambda _: same.update("b", meant(lambda _: same.get("a", 5))))) == 5
 
 
 @pytest.mark.parametrize(

@@ -270,3 +270,15 @@ def test_a_function_that_forgets_to_return_stores_no_null(client: Any) -> None:
             anything.update(key, lambda found: found.append(2), default=[])
     assert anything.get_many(["a", "b"], "absent") == [[1], "absent"]
     assert (anything.update("a", lambda _: None), anything.get("a", "absent")) == (None, None)
+
+
+def test_a_number_that_pydantic_would_round_is_refused() -> None:
+    class Price(pydantic.BaseModel):
+        amount: float
+
+    coding, price = Coding("m", str, Price), Price(amount=0)
+    for price.amount in (2**53 + 1, Decimal("0.1234567890123456789")):
+        with pytest.raises(ValueError, match="would be rounded"):
+            coding.value("a", price)
+    for price.amount in (2**53, Decimal("0.1")):
+        assert coding.copy(coding.value("a", price)).amount == float(price.amount)

@@ -20,11 +20,10 @@ from ._coding import Codec, Coding, K, V
 from ._core import Core
 from ._errors import ClientClosed
 from ._forks import renew_in_children
-from ._functions import warn_if_escaping
+from ._functions import check_not_escaping
 from ._lock import AsyncLock
 from ._loops import Loop, iterate_async
 from ._mirror import AsyncMirror
-from ._own_writes import OwnWrites
 from ._pages import Pages
 from ._pydantic import Adapter
 from ._settings import Configured, Settings
@@ -48,14 +47,12 @@ class AsyncClient(Configured):
     """
 
     def _start(self) -> None:
-        self._own_writes = OwnWrites()
         # By event loop: sockets and locks belong to one.
         self._cores: dict[asyncio.AbstractEventLoop, Core] = {}
         #: Each thread can have a loop. Reentrant: a task of a closed loop can use the client while it is destroyed.
         self._cores_lock = threading.RLock()
         self._owner: AsyncClient | None = None
         self._watches: weakref.WeakSet[AsyncWatch] = weakref.WeakSet()
-        self._is_closed = False
         renew_in_children(self)
 
     def map(self: C, name: str) -> C:
@@ -206,7 +203,7 @@ class AsyncClient(Configured):
             )
             return await running
         call = calls.transact(conditions, then, otherwise, wait)
-        warn_if_escaping(self._core, "transact")
+        check_not_escaping(self._core, "transact")
         return await self._core().transact(call, wait, timeout)
 
     def scan(
@@ -260,8 +257,7 @@ class AsyncClient(Configured):
 
     async def mirror(self, prefix: Text = b"", *, timeout: float | None = None) -> AsyncMirror:
         """Keeps a copy of the entries whose keys begin with `prefix` in memory. Returns once it is complete."""
-        watch = self.watch(prefix, timeout=timeout)
-        return AsyncMirror(watch, await anext(watch))
+        return await AsyncMirror(self.watch(prefix, timeout=timeout))._start()
 
     def lock(
         self,
@@ -310,7 +306,7 @@ class AsyncClient(Configured):
         await self.close()
 
     def _call(self, instead: str, call: Call[T], timeout: float | None) -> Awaitable[T]:
-        warn_if_escaping(self._core, instead)
+        check_not_escaping(self._core, instead)
         return self._core().call(call, timeout)
 
     def _check_open(self) -> None:
@@ -330,12 +326,12 @@ class AsyncClient(Configured):
             if loop not in self._cores:
                 for ended in [other for other in self._cores if other.is_closed()]:
                     self._cores.pop(ended).abandon()
-                self._cores[loop] = Core(self._settings, AsyncioIo(), self._own_writes)
+                self._cores[loop] = Core(self._settings, AsyncioIo())
             return self._cores[loop]
 
     def _move(self, settings: Settings, map: str) -> None:
         with self._cores_lock:
-            left, self._own_writes = self._cores, OwnWrites()
+            left = self._cores
             self._cores, self._settings, self._map = {}, settings, map
         for loop, core in left.items():
             if loop.is_closed():
@@ -346,7 +342,6 @@ class AsyncClient(Configured):
     def _renew(self) -> None:
         for core in self._cores.values():
             core.abandon()
-        self._own_writes.after_fork()
         self._cores, self._cores_lock = {}, threading.RLock()
 
 

@@ -12,7 +12,7 @@ from ._attempt import Attempt
 from ._coding import Coding, K, V
 from ._keys import Bound
 from ._transaction_map import L, View, check_map
-from ._typed import ttl_ms
+from ._types import to_ttl_ms
 
 if TYPE_CHECKING:
     from ._async_client import AsyncClient
@@ -92,12 +92,12 @@ class AsyncTransactionMap(View[K, V]):
         If the transaction has read the key, it keeps its unknown fields, and without `ttl` also its expiry. Otherwise
         it is replaced.
         """
-        self._attempt.put(self._coding, key, value, ttl_ms(ttl))
+        self._attempt.put(self._coding, key, value, to_ttl_ms(ttl))
         return _Done()
 
     def replace(self, key: K, value: V, *, ttl: float | timedelta | None = None) -> Awaitable[None]:
         """Sets a key to exactly this value. Unlike `put`, it keeps no unknown fields and no expiry."""
-        self._attempt.put(self._coding, key, value, ttl_ms(ttl), replaces=True)
+        self._attempt.put(self._coding, key, value, to_ttl_ms(ttl), replaces=True)
         return _Done()
 
     def move(self, key: K, target: AsyncTypedMap[L, Any], target_key: L) -> Coroutine[Any, Any, bool]:

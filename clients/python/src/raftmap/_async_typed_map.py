@@ -103,13 +103,17 @@ class AsyncTypedMap(Generic[K, V]):
     @overload
     async def pop(self, key: K, /, default: V | T) -> V | T: ...
     async def pop(self, key: K, /, default: Any = MISSING) -> Any:
-        """Deletes a key, and returns its value. If it does not exist, returns `default` or else raises `KeyError`."""
+        """Deletes a key, and returns its value. If it does not exist, returns `default` or else raises `KeyError`.
+
+        After a `DecodeError`, the key is still there.
+        """
         return await self._calls.pop(key, default)
 
     async def popitem(self) -> tuple[K, V]:
         """Removes the first key, and returns it with its value. No other caller gets the same entry.
 
-        If the map is empty, it raises `KeyError`.
+        If the map is empty, it raises `KeyError`. After a `DecodeError`, the entry is still the first one. To drop it,
+        call `client.map(error.map).delete(error.key)`.
         """
         return await self._calls.popitem()
 
@@ -187,9 +191,10 @@ class AsyncTypedMap(Generic[K, V]):
         reverse: bool = False,
         limit: int | None = None,
     ) -> int:
-        """Deletes the keys that a range has when the call begins, and returns how many it has deleted.
+        """Deletes the keys of a range in one atomic step, and returns their number.
 
-        This takes several steps, so it is not atomic. After `OutcomeUnknown`, some of the keys can be gone.
+        They must fit one request, by default 10,000 keys. Otherwise the call raises `NotApplied`, and deletes nothing.
+        To delete a larger range in steps, pass a `limit`, and repeat the call until it returns 0.
         """
         return await self._calls.delete_range(start, end, after, prefix, reverse, limit)
 
@@ -229,7 +234,7 @@ class AsyncTypedMap(Generic[K, V]):
 
         If another client changes one of the keys meanwhile, the function runs again. If conflicts or the function last
         for the client's timeout, the call raises `NotApplied`. The function must not be `async` or a generator. If it
-        writes one of its keys through the map, that raises `RuntimeError`.
+        reads or writes through the map or its client, that raises `RuntimeError`.
 
         Calls of one client queue for each key. This call counts as writing all its keys, so use the client's `transact`
         if many calls only read a key.
@@ -252,4 +257,4 @@ class AsyncTypedMap(Generic[K, V]):
         """Keeps a copy of the map, or of a range, in memory. Returns once it is complete."""
         first, behind = self._calls.watched(start, end, prefix)
         watch = self._client.watch(start=first, end=behind)
-        return AsyncTypedMirror(AsyncMirror(watch, await anext(watch)), self._coding)
+        return AsyncTypedMirror(await AsyncMirror(watch)._start(), self._coding)

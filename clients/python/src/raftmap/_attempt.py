@@ -16,6 +16,8 @@ from ._types import Entry
 
 #: Pages grow, because each one may have to be checked against all earlier ones.
 FIRST_PAGE_KEYS, PAGE_GROWTH, PAGE_KEYS_MAX = 256, 4, 1 << 16
+#: The servers' default limit for the keys of a request.
+_OPERATIONS_DEFAULT = 10_000
 #: What the servers can add.
 _SUMS = range(-(2**63), 2**63)
 
@@ -115,16 +117,24 @@ class Attempt:
 
     async def delete_range(self, coding: Coding[Any, Any], query: Query) -> int:
         # All or nothing, even if the function catches an error.
-        listed = [each async for page in self.pages(query, keys_only=True) for each in page]
-        keys = [coding.read_key(stored) for stored, _ in listed]
+        listed: list[Listed] = []
+        check_at = _OPERATIONS_DEFAULT
+        async for page in self.pages(query, keys_only=True):
+            listed += page
+            if len(listed) > check_at:
+                await self.reads.check_room(sum(entry is not None for _, entry in listed))
+                check_at = 2 * len(listed)
         check_not_nested(self._queues, coding, [stored for stored, _ in listed], self)
-        for key, (stored, entry) in zip(keys, listed, strict=True):
+        self.reads.deletes_range |= bool(listed)
+        # As bytes, because a key of another type can be deleted, too.
+        raw: Coding[bytes, Any] = Coding(coding.name, bytes, Any)
+        for stored, entry in listed:
             place = coding.name, stored
-            self._slot(coding, place, key, None)
-            self.delete(coding, key)
+            self._slot(raw, place, stored, None)
+            self.delete(raw, stored)
             if entry:
                 self._listed.setdefault(place, entry)
-        return len(keys)
+        return len(listed)
 
     def writes(self) -> dict[Place, Write]:
         writes = {place: Write(amount=amount) for place, (_, amount) in self._additions.items()}

@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 from binascii import a2b_base64, b2a_base64
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Generic, TypeVar
 
 from . import _messages as messages
 from ._arguments import MISSING, check_flag, check_integer, check_seconds
-from ._home import Home
 from ._messages import encode, extended
 from ._types import (
     Cleared,
@@ -45,11 +44,6 @@ class Call(Generic[T]):
     any_server: bool = False
     #: Of a call that asks for nothing: what a server would say.
     response: Message | None = None
-    home: Home | None = None
-
-    def only_in(self, home: Home) -> Call[T]:
-        """The same call, but it fails once the client has left this cluster, whose revisions it names."""
-        return Call(self.method, self.request, self.read, self.is_write, self.any_server, self.response, home)
 
 
 #: What follows from a write of nothing: it has no revision.
@@ -60,10 +54,11 @@ OPEN_SESSION: Call[tuple[str, int]] = Call(
     "Map/OpenSession", b"{}", lambda response: (response["sessionId"], response.get("maxInFlight", 1))
 )
 MAPS: Call[list[str]] = Call("Map/Maps", b"{}", lambda response: list(response.get("maps", [])))
+CLUSTER_TIME: Call[int] = Call("Revert/Time", b"{}", lambda response: int(response["clusterTimeMs"]), any_server=True)
 #: The methods whose response begins a turn at the leader.
 TAKE_A_TURN = {"Turns/Take", "Transactions/Hold"}
 #: The methods that are for the whole cluster, and not for one map.
-OF_CLUSTER = {MEMBERS.method, OPEN_SESSION.method, MAPS.method}
+OF_CLUSTER = {MEMBERS.method, OPEN_SESSION.method, MAPS.method, CLUSTER_TIME.method}
 OF_CLUSTER |= TAKE_A_TURN | {
     "Transactions/Get",
     "Transactions/Commit",
@@ -73,12 +68,11 @@ OF_CLUSTER |= TAKE_A_TURN | {
 CLEAR: Call[Cleared] = Call(
     "Map/DropMap", b"{}", lambda response: Cleared(_revision(response), response.get("dropped", False)), is_write=True
 )
-#: The first entry of the map, without its value.
-FIRST_KEY: Call[Entry | None] = Call(
-    "Map/ScanPage",
-    encode({"limit": 1, "keysOnly": True}),
-    lambda response: messages.entry(response.get("entries", [None])[0]),
+#: The first entry of the map, and the same without its value.
+FIRST_ENTRY: Call[Entry | None] = Call(
+    "Map/ScanPage", encode({"limit": 1}), lambda response: messages.entry(response.get("entries", [None])[0])
 )
+FIRST_KEY = Call(FIRST_ENTRY.method, encode({"limit": 1, "keysOnly": True}), FIRST_ENTRY.read)
 #: The most frequent request bypasses the JSON encoder.
 _GET = b'{"keys":["%s"]}'
 _RETURN_PREVIOUS = b'"returnPrevious":true'
@@ -86,8 +80,7 @@ _RETURN_PREVIOUS = b'"returnPrevious":true'
 
 def freshness(stale: bool, min_revision: int) -> Message:
     check_flag("stale", stale)
-    if min_revision:
-        check_integer("min_revision", min_revision)
+    check_integer("min_revision", min_revision)
     return {
         **({"consistency": "STALE"} if stale else {}),
         **({"minRevision": str(min_revision)} if min_revision else {}),
@@ -107,7 +100,7 @@ def get_many(keys: Iterable[Text], stale: bool, min_revision: int) -> Call[list[
 
 
 def get(key: Text, stale: bool, min_revision: int) -> Call[Entry | None]:
-    if stale or min_revision:
+    if stale is not False or type(min_revision) is not int or min_revision:
         request = encode({"keys": [messages.base64(to_bytes(key))], **freshness(stale, min_revision)})
         return Call("Map/Get", request, _only_entry, any_server=stale)
     return Call("Map/Get", _GET % b2a_base64(to_bytes(key), newline=False), _only_entry)
@@ -131,8 +124,10 @@ def put_many(
 
 def pairs(entries: Iterable[T]) -> Iterator[T]:
     for pair in entries:
-        # A string of two letters would be taken for a key and a value.
-        if isinstance(pair, (str, bytes)):
+        if isinstance(pair, Entry):
+            raise TypeError("an Entry would lose its expiry: pass pairs of key and value, and a `ttl` if they expire")
+        # Two letters, or the names of two fields, would be taken for a key and a value.
+        if isinstance(pair, (str, bytes, Mapping, Set)):
             raise TypeError(f"entries are a mapping or pairs of key and value, but one is a {type(pair).__name__}")
         yield pair
 
@@ -187,7 +182,7 @@ def transact(
     conditions: Iterable[Condition], then: Iterable[Operation], otherwise: Iterable[Operation] = (), wait: float = 0.0
 ) -> Call[Committed]:
     branches = {False: _all_of(Operation, "otherwise", otherwise), True: _all_of(Operation, "then", then)}
-    check_seconds("wait", wait)
+    check_seconds("wait", wait, is_optional=False)
     if not wait >= 0:
         raise ValueError(f"a wait must be 0 seconds or more: {wait}")
     if wait and branches[False]:
@@ -232,10 +227,10 @@ def scan(
     min_revision: int,
 ) -> Message:
     """The request of a scan."""
-    if limit is not None and limit < 1:
-        raise ValueError(f"a limit must be at least 1: {limit}")
     if limit is not None:
         check_integer("limit", limit)
+        if limit < 1:
+            raise ValueError(f"a limit must be at least 1: {limit}")
     check_flag("reverse", reverse)
     check_flag("keys_only", keys_only)
     first, behind = bounds(prefix, start, end)
@@ -252,9 +247,10 @@ def scan(
 def watch(prefix: Text, keys: Iterable[Text] | None, start: Text, end: Text, keys_only: bool) -> Message:
     """The request of a watch, without the place where it continues."""
     check_flag("keys_only", keys_only)
-    ranges = [(key, key + b"\0") for key in map(to_bytes, _several(keys or ()))]
+    ranges = [(key, key + b"\0") for key in map(to_bytes, _several(() if keys is None else keys))]
+    span = bounds(prefix, start, end)
     if keys is None or prefix or start or end:
-        ranges.append(bounds(prefix, start, end))
+        ranges.append(span)
     # To the servers, no range is all keys.
     if not ranges or any(behind and first >= behind for first, behind in ranges):
         raise ValueError("there is no key in the range to watch")

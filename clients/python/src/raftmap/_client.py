@@ -18,11 +18,10 @@ from ._coding import Codec, Coding, K, V
 from ._core import Core
 from ._errors import ClientClosed
 from ._forks import renew_in_children
-from ._functions import warn_if_escaping
+from ._functions import check_not_escaping
 from ._lock import Lock
 from ._loops import Loop, iterate
 from ._mirror import Mirror
-from ._own_writes import OwnWrites
 from ._pages import Pages
 from ._pydantic import Adapter
 from ._settings import Configured, Settings
@@ -43,22 +42,22 @@ class Client(Configured):
     keys and values are `str`, which is stored as UTF-8, or `bytes`. Each takes a `timeout` in seconds, which includes
     its retries; the default is the client's. A failed call raises `NotApplied` or `OutcomeUnknown`.
 
-    An argument of the wrong type raises `TypeError`. The calls on bytes convert some such arguments instead, and issue
-    a `UserWarning`. Examples are a revision that is given as text, `ttl=True` and `map(None)`.
+    An argument of the wrong type raises `TypeError`, and nothing is sent.
 
     At most 64 calls run at once, and at most 64 transactions wait at the servers for their conditions. Further calls
     wait in a queue. Up to 256 calls and watches share a connection; beyond that, the client opens another one.
+
+    A client stays with the first cluster that it reaches. While its endpoints lead only to another one, such as a
+    restored one, calls fail with the code `NODE_UNFIT`. They work again when its own cluster returns.
 
     A forked process can use the client of its parent: it gets its own connections and its own session.
     """
 
     def _start(self) -> None:
-        self._own_writes = OwnWrites()
-        self._core = Core(self._settings, BlockingIo(), self._own_writes)
+        self._core = Core(self._settings, BlockingIo())
         #: Of a client for another map: the one that has the connections.
         self._owner: Client | None = None
         self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
-        self._is_closed = False
         renew_in_children(self)
 
     def map(self: C, name: str) -> C:
@@ -238,7 +237,7 @@ class Client(Configured):
             )
             return run(running)
         call = calls.transact(conditions, then, otherwise, wait)
-        warn_if_escaping(self._open_core, "transact")
+        check_not_escaping(self._open_core, "transact")
         return run(self._open_core().transact(call, wait, timeout))
 
     def scan(
@@ -265,7 +264,7 @@ class Client(Configured):
         request = calls.scan(prefix, start, end, limit, reverse, keys_only, stale, min_revision)
 
         def load() -> Pages:
-            warn_if_escaping(self._open_core, "range")
+            check_not_escaping(self._open_core, "range")
             return run(self._open_core().scan(request, timeout))
 
         return Scan(lambda: Loop(self._open_core, request, timeout, resume=resume), load)
@@ -350,18 +349,17 @@ class Client(Configured):
         return owner._core.of_map(self._map) if self._map else owner._core
 
     def _call(self, instead: str, call: Call[T], timeout: float | None) -> T:
-        warn_if_escaping(self._open_core, instead)
+        check_not_escaping(self._open_core, instead)
         return run(self._open_core().call(call, timeout))
 
     def _move(self, settings: Settings, map: str) -> None:
-        left, self._own_writes = self._core, OwnWrites()
-        self._core, self._settings, self._map = Core(settings, BlockingIo(), self._own_writes), settings, map
+        left = self._core
+        self._core, self._settings, self._map = Core(settings, BlockingIo()), settings, map
         left.leave()
 
     def _renew(self) -> None:
         self._core.abandon()
-        self._own_writes.after_fork()
-        self._core = Core(self._settings, BlockingIo(), self._own_writes)
+        self._core = Core(self._settings, BlockingIo())
 
 
 class Scan(Sequence[Entry]):

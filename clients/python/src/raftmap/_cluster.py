@@ -5,7 +5,7 @@ from __future__ import annotations
 import logging
 import math
 import threading
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 
 from . import _endpoints
 from ._endpoints import Endpoint
@@ -22,8 +22,6 @@ ASIDE_FIRST, ASIDE_MAX = 1.0, 30.0
 UNPROVEN_ASIDE_FIRST, UNPROVEN_ASIDE_MAX = 5.0, 600.0
 #: How many members the client uses at most.
 MEMBERS_MAX = 64
-#: Seconds after which a server counts as silent in a round, and after which the responses of a round are outdated.
-ROUND_PATIENCE, ROUND_MAX = 1.0, 600.0
 
 _log = logging.getLogger("raftmap")
 
@@ -35,8 +33,6 @@ class Server:
     endpoint: Endpoint
     #: Whether the user named it. Others were learned from the cluster.
     is_given: bool
-    #: The only cluster for which it gets requests.
-    home: Home
     is_proven: bool = False
     is_foreign: bool = False
     aside_until: float = -math.inf
@@ -53,31 +49,15 @@ class Server:
         return str(self.endpoint)
 
 
-@dataclass
-class Round:
-    """Asks all servers whether the cluster was replaced. That can take longer than one call may."""
-
-    began: float
-    #: The servers that have not responded, with the seconds that calls have waited for each.
-    pending: dict[Server, float]
-    sightings: dict[Server, Sighting] = field(default_factory=dict)
-
-
 class Cluster:
     """The servers. Threads can share it."""
 
-    def __init__(self, endpoints: list[Endpoint], *, discover: bool, chance: float) -> None:
+    def __init__(self, endpoints: list[Endpoint], home: Home, *, discover: bool, chance: float) -> None:
         """`chance`, below 1, spreads the clients over the endpoints."""
-        self._endpoints, self._discover, self._chance = endpoints, discover, chance
+        self.home, self._discover = home, discover
         self._lock = threading.Lock()
-        self._settle(Mark())
-
-    def _settle(self, mark: Mark) -> None:
-        """Starts with a cluster of which only the given addresses are known."""
-        self.home = Home([str(endpoint) for endpoint in self._endpoints], mark)
-        self._servers = {endpoint: Server(endpoint, is_given=True, home=self.home) for endpoint in self._endpoints}
-        self._current = list(self._servers.values())[int(self._chance * len(self._servers))]
-        self._round: Round | None = None
+        self._servers = {endpoint: Server(endpoint, is_given=True) for endpoint in endpoints}
+        self._current = list(self._servers.values())[int(chance * len(self._servers))]
         self._leader: Server | None = None
         self._term = self._membership_index = 0
         self._refresh_at = -math.inf
@@ -123,50 +103,16 @@ class Cluster:
         """There is a new connection to a server."""
         server.is_proven, server.failures = True, 0
 
-    def judge(self, server: Server, mark: Mark, known: Members, now: float) -> Verdict:
+    def judge(self, server: Server, mark: Mark, known: Members) -> Verdict:
         """Takes in which cluster a server belongs to."""
         members = [str(_endpoint(member.client_address)) for member in known.members]
-        seen = Sighting(server.name, mark, any(member.leader for member in known.members), members)
+        verdict = self.home.judge(Sighting(server.name, mark, members))
         with self._lock:
-            if server.home is not self.home:
-                return Verdict.FOREIGN
-            verdict = self.home.judge(seen)
             was_foreign, server.is_foreign = server.is_foreign, verdict is Verdict.FOREIGN
             server.is_proven &= not server.is_foreign
-            if not self._round and self.home.is_candidate(seen):
-                self._round = Round(now, dict.fromkeys(self._servers.values(), 0.0))
-            if self._round:
-                self._round.sightings[server] = seen
-                self._round.pending.pop(server, None)
-                if verdict is Verdict.OWN and seen.has_leader:
-                    self._round.pending.clear()
         if server.is_given and server.is_foreign and not was_foreign:
             _log.warning("the endpoint %s leads to another cluster than this client's", server.name)
         return verdict
-
-    def advance_round(self, now: float) -> Server | None:
-        """The next server to ask in a round, if any. After the last one, the client may move to another cluster."""
-        with self._lock:
-            current, self._round = self._round, None
-            if not current or now > current.began + ROUND_MAX:
-                return None
-            if current.pending:
-                self._round, self._refresh_at = current, now
-                return min(current.pending, key=lambda server: server.aside_until)
-            if not (successor := self.home.successor(current.sightings.values())):
-                return None
-            self.home.is_left = True
-            self._settle(successor)
-        _log.warning("the endpoints lead to a new or restored cluster: watches start again, and locks are lost")
-        return None
-
-    def waited_in_round(self, server: Server, seconds: float) -> None:
-        """A server has not responded for so long; `math.inf` if it has failed."""
-        with self._lock:
-            if self._round and server in self._round.pending:
-                self._round.pending[server] += seconds
-                if self._round.pending[server] >= ROUND_PATIENCE:
-                    del self._round.pending[server]
 
     def failed(self, server: Server, failed: Failed, now: float) -> None:
         """Takes in where an attempt failed."""
@@ -185,12 +131,10 @@ class Cluster:
                 self._leader = None
             self._refresh_at = now
 
-    def learn(self, home: Home, known: Members, now: float) -> list[Server]:
+    def learn(self, known: Members, now: float) -> list[Server]:
         """Takes in what a server knows of the cluster, unless it is outdated. Returns the servers that are no longer
         used."""
         with self._lock:
-            if home is not self.home:
-                return []
             before = self._servers
             if self._discover and known.members and known.membership_index >= self._membership_index:
                 self._membership_index = known.membership_index
@@ -202,7 +146,7 @@ class Cluster:
                 self._follow_leader(known)
             waits = is_led and (self._leader is None or self._leader.aside_until <= now or not self._leader.is_proven)
             self._refresh_at = now + (REFRESH_INTERVAL if waits else RETRY_INTERVAL)
-            if home.mark.identity == UNKNOWN:
+            if self.home.mark.identity == UNKNOWN:
                 # Learned addresses are not used until the identity is known.
                 self._refresh_at = now
             if self._current.endpoint not in self._servers:
@@ -215,7 +159,7 @@ class Cluster:
         for member in known.members[:MEMBERS_MAX]:
             endpoint = _endpoint(member.client_address)
             if endpoint and endpoint not in servers:
-                servers[endpoint] = self._servers.get(endpoint) or Server(endpoint, is_given=False, home=self.home)
+                servers[endpoint] = self._servers.get(endpoint) or Server(endpoint, is_given=False)
         return servers
 
     def _follow_leader(self, known: Members) -> None:

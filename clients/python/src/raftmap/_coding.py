@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Any, Generic, NamedTuple, Protocol, TypeVar, get_origin
 
 from . import _kept_fields
+from ._arguments import check_map_name
 from ._errors import DecodeError
 from ._forms import unaliased
 from ._json import Json
@@ -48,8 +49,7 @@ class Coding(Generic[K, V]):
     """The types of one map."""
 
     def __init__(self, name: str, keys: Any, values: Any) -> None:
-        if not isinstance(name, str):
-            raise TypeError(f"the name of a map must be a str, not {type(name).__name__}")
+        check_map_name(name)
         self.keys: Keys[K] = Keys(name, keys)
         self.name, self.values = name, unaliased(values)
         self._codec: Codec[V] = _codec_of(self.values)
@@ -124,15 +124,12 @@ class Coding(Generic[K, V]):
     def read(self, entry: Entry) -> V:
         return self.read_value(entry.key, entry.value)
 
-    def read_value(self, stored: bytes, value: bytes, is_removed: bool = False) -> V:
+    def read_value(self, stored: bytes, value: bytes) -> V:
         try:
             return self._codec.decode(value)
         except Exception as error:
             what = f"the key {self.describe(stored)} of the map {self.name!r}"
-            what = f"removed {what}, but cannot read its value" if is_removed else f"cannot read {what}"
-            raise DecodeError(
-                f"{what}: {error}", map=self.name, key=stored, value=value, is_removed=is_removed
-            ) from error
+            raise DecodeError(f"cannot read {what}: {error}", map=self.name, key=stored, value=value) from error
 
     def read_item(self, entry: Entry) -> tuple[K, V]:
         return self.read_key(entry.key), self.read(entry)

@@ -18,14 +18,13 @@ from . import _isolation
 from ._arguments import check_seconds
 from ._calls import Call
 from ._cluster import Cluster, Server
-from ._errors import ClientClosed
+from ._errors import ClientClosed, NotApplied
 from ._exchange import Interrupted
 from ._home import Home
 from ._io import Io
 from ._key_queues import KeyQueues
 from ._messages import base64, encode, extended
 from ._network import Network
-from ._own_writes import OwnWrites
 from ._pages import Pages
 from ._poll import Poll
 from ._retry import NEXT_IN_SCAN, NEXT_IN_WATCH, Failed, History, Next, Run
@@ -49,17 +48,16 @@ HELD_MARGIN = 0.5
 #: For how many named maps a client keeps a `Core`.
 MAPS_KEPT = 256
 
-_REPLACED = "the cluster was replaced by a new or restored one meanwhile"
 _STALE = b'"consistency":"STALE","minRevision":"%d"'
 
 
 class Core:
     """The calls of a client to its cluster, and there to one map."""
 
-    def __init__(self, settings: Settings, io: Io, own_writes: OwnWrites | None = None) -> None:
-        """`own_writes` are those of the client's other cores."""
-        self._settings, self._io, self._own_writes = settings, io, own_writes or OwnWrites()
-        self._cluster = Cluster(settings.endpoints, discover=settings.discover, chance=random.random())
+    def __init__(self, settings: Settings, io: Io) -> None:
+        self._settings, self._io = settings, io
+        self.home: Home = settings.home
+        self._cluster = Cluster(settings.endpoints, self.home, discover=settings.discover, chance=random.random())
         self._network = Network(settings, io, self._cluster)
         self._scans = Scans(self._network, io, settings.attempt_timeout)
         self._turns, self._waiting_places = io.turns(CALLS_MAX), io.gate(CALLS_MAX)
@@ -81,11 +79,6 @@ class Core:
     def timeout(self) -> float:
         """Of a call that has none of its own."""
         return self._settings.timeout
-
-    @property
-    def home(self) -> Home:
-        """The cluster that the client uses now."""
-        return self._cluster.home
 
     def of_map(self, name: str) -> Core:
         """The calls to another map. All else is shared: sessions, too, belong to the cluster."""
@@ -111,7 +104,6 @@ class Core:
 
     def leave(self) -> None:
         """Like `close`, but watches continue with the client's next `Core`."""
-        self.home.is_left = True
         self._network.close()
 
     def abandon(self) -> None:
@@ -184,7 +176,7 @@ class Core:
         """The result of a read that waits at its server, after as many attempts as it takes.
 
         Raises:
-            Interrupted: If the poll was ended, or the client closed.
+            Interrupted: If the poll was ended, or this core was closed or left.
             NotApplied: If no server has responded for `timeout` seconds.
         """
         timeout = self._settings.timeout if timeout is None else timeout
@@ -192,10 +184,8 @@ class Core:
         # A response that is slow, but arrives, has no time limit.
         run = self._run(math.inf, is_write=False)
         self._polls.add(poll)
-        if self._network.is_closed:
-            poll.end()
         try:
-            while not poll.has_ended:
+            while not (poll.has_ended or self._network.is_closed):
                 try:
                     return await self._attempt(call, call.request, run, wait=wait, poll=poll)
                 except Failed as failed:
@@ -207,27 +197,24 @@ class Core:
         finally:
             self._polls.discard(poll)
 
-    async def scan(
-        self, request: Mapping[str, Any], timeout: float | None, *, is_paced: bool = False, home: Home | None = None
-    ) -> Pages:
+    async def scan(self, request: Mapping[str, Any], timeout: float | None, *, is_paced: bool = False) -> Pages:
         """Starts a scan. Unless it is paced by its reader, it is read to its end. An open one needs no turn."""
-        return await self._stream(self._scans.open if is_paced else self._scans.load, request, timeout, home)
+        return await self._stream(self._scans.open if is_paced else self._scans.load, request, timeout)
 
     async def count(self, start: bytes, end: bytes) -> int:
-        return await self._stream(self._scans.count, {"start": base64(start), "end": base64(end)}, None, None)
+        return await self._stream(self._scans.count, {"start": base64(start), "end": base64(end)}, None)
 
     async def _stream(
         self,
         attempt: Callable[[bytes, Server, Run, float], Awaitable[T]],
         request: Mapping[str, Any],
         timeout: float | None,
-        home: Home | None,
     ) -> T:
         run = await self._begin(timeout, is_write=False)
         try:
             while True:
                 try:
-                    return await self._attempt_stream(attempt, request, run, home)
+                    return await self._attempt_stream(attempt, request, run)
                 except Failed as failed:
                     await self._follow(failed, run)
         finally:
@@ -328,9 +315,7 @@ class Core:
         poll: Poll | None = None,
     ) -> T:
         """One attempt, at the leader if it is known."""
-        if call.home and call.home.is_left:
-            raise Failed("", _REPLACED, maybe_applied=False, next=Next.END)
-        if _isolation.active:
+        if _isolation.active or _isolation.leftovers:
             # A mirror outlasts the test.
             self._check_isolation(Next.AGAIN if poll else Next.END)
         now = self._io.uptime()
@@ -338,13 +323,10 @@ class Core:
             await self._refresh(run)
             now = self._io.uptime()
         server = self._cluster.pick(now, any_server=call.any_server or self._is_stale)
-        if call.home and not call.home.continues_in(server.home):
-            raise Failed("", _REPLACED, maybe_applied=False, next=Next.END)
         if self._map and call.method not in calls.OF_CLUSTER:
             request = extended(request, self._map)
         if self._is_stale:
-            # For each attempt, because the client may have moved to a cluster with lower revisions.
-            request = extended(request, _STALE % self._own_writes.revision_in(server.home))
+            request = extended(request, _STALE % self.home.written)
         extra = 0.0 if wait else self._extra_time(run)
         try:
             response = await self._network.request(server, call.method, request, run.deadline, wait, extra, poll)
@@ -357,7 +339,7 @@ class Core:
         try:
             result = call.read(response)
             if call.is_write:
-                self._own_writes.record(server.home, int(response.get("revision", 0)))
+                self.home.record_write(int(response.get("revision", 0)))
         except AttributeError, LookupError, TypeError, ValueError:
             raise Failed.mismatch(server.name) from None
         self._turns.responded()
@@ -368,16 +350,13 @@ class Core:
         attempt: Callable[[bytes, Server, Run, float], Awaitable[T]],
         request: Mapping[str, Any],
         run: Run,
-        home: Home | None,
     ) -> T:
         self._check_isolation(Next.END)
         if self._cluster.takes_refresh(self._io.uptime()):
             await self._refresh(run)
         server = self._cluster.pick(self._io.uptime(), any_server="consistency" in request or self._is_stale)
-        if home and not home.continues_in(server.home):
-            raise Failed("", _REPLACED, maybe_applied=False, next=Next.END)
         if self._is_stale:
-            revision = max(int(request.get("minRevision", 0)), self._own_writes.revision_in(server.home))
+            revision = max(int(request.get("minRevision", 0)), self.home.written)
             request = {**request, **calls.freshness(True, revision)}
         body = extended(encode(request), self._map) if self._map else encode(request)
         try:
@@ -394,17 +373,7 @@ class Core:
             raise Failed("", reason, maybe_applied=False, next=following)
 
     async def _refresh(self, run: Run) -> None:
-        """Asks a server for the members and the leader; first all of them, if the cluster may have been replaced."""
-        while server := self._cluster.advance_round(self._io.uptime()):
-            began = self._io.now()
-            try:
-                await self._network.refresh(server, run.deadline, 0.0)
-            except Failed:
-                if self._io.now() >= run.deadline:
-                    self._cluster.waited_in_round(server, self._io.now() - began)
-                    raise
-                self._cluster.waited_in_round(server, math.inf)
-        self._network.retire_strays()
+        """Asks a server for the members and the leader."""
         server = self._cluster.pick(self._io.uptime())
         try:
             await self._network.refresh(server, run.deadline, self._extra_time(run))
@@ -432,3 +401,15 @@ class Core:
             raise run.error(gave_up_after=run.timeout) from None
         await self._io.sleep(pause)
         return following
+
+
+def pinned(core: Callable[[], Core]) -> Callable[[], Core]:
+    """For work of several requests, which must not continue elsewhere when a test's fixture redirects the client."""
+    home = core().home
+
+    def same() -> Core:
+        if (current := core()).home is not home:
+            raise NotApplied("a test server has started or stopped since this began: start it again", is_final=True)
+        return current
+
+    return same

@@ -8,15 +8,10 @@ class ConfigurationError(ValueError):
 class DecodeError(ValueError):
     """A stored key or value does not have the type of its typed map. You can still overwrite or delete the key."""
 
-    def __init__(
-        self,
-        message: str = "",
-        *,
-        map: str = "",
-        key: bytes = b"",
-        value: bytes | None = None,
-        is_removed: bool = False,
-    ) -> None:
+    is_removed = False
+    """Always false: a `pop` or `popitem` that fails has removed nothing."""
+
+    def __init__(self, message: str = "", *, map: str = "", key: bytes = b"", value: bytes | None = None) -> None:
         super().__init__(message)
         self.map = map
         """The name of the map."""
@@ -24,8 +19,6 @@ class DecodeError(ValueError):
         """The key, as it is stored."""
         self.value = value
         """The value, as it is stored; `None` if the key is what cannot be read."""
-        self.is_removed = is_removed
-        """Whether the call has removed the key nevertheless, as `pop` and `popitem` can."""
 
 
 class ClientClosed(RuntimeError):
@@ -59,7 +52,9 @@ class RaftmapError(Exception):
         self.code = code
         """The server's error code, such as `NO_QUORUM`; empty if no server responded."""
         self.field = field
-        """With `INVALID` and `TOO_LARGE`: the field of the request; otherwise empty."""
+        """With `INVALID` and `TOO_LARGE`: the field of the request. If a server belongs to another cluster, or cannot
+        tell: `raftmap-cluster`. Otherwise empty.
+        """
         self.limit = limit
         """With `TOO_LARGE` and `OVERLOADED`: what the server allows; otherwise 0."""
         self.server = server

@@ -27,7 +27,7 @@ class Fence:
 
     def check(self) -> None:
         """Raises if the holder knows that it does not have the lock."""
-        if self._lease.is_lost or self._lease.is_released:
+        if self._lease.report_loss() or self._lease.is_released:
             name = self.place[1].decode(errors="backslashreplace")
             state = "is lost" if self._lease.is_lost else "was released"
             raise NotApplied(f"the lock {name!r} {state}, so the transaction has written nothing", is_final=True)
@@ -35,7 +35,7 @@ class Fence:
     async def confirm(self, hold: Hold, deadline: float) -> None:
         """Asks the servers. A token is never given twice, so the lock was then held all the time."""
         self.check()
-        call = calls.get_in_map(self.place[0], [self.place[1]]).only_in(self._lease.home)
+        call = calls.get_in_map(self.place[0], [self.place[1]])
         try:
             read = await hold.read(self._core(), call, hold.time_for_read(deadline))
         except NotApplied:

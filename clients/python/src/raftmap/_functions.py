@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-import asyncio
 import inspect
 from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any, TypeVar
 
-from ._callers import warn_once
 from ._coding import Coding
 from ._core import Core
 from ._key_queues import KeyQueues
@@ -33,19 +31,18 @@ class Running:
     it, and can outlive the function.
     """
 
-    __slots__ = ("_token", "outer", "places", "queues", "task")
+    __slots__ = ("_token", "outer", "places", "queues")
 
-    def __init__(self, queues: KeyQueues, places: Container[Place], *, can_wait: bool = False) -> None:
+    def __init__(self, queues: KeyQueues, places: Container[Place]) -> None:
         self.queues: KeyQueues | None = queues
         self.places = places
-        self.task = asyncio.current_task() if can_wait else None
 
     def __enter__(self) -> None:
         self.outer = _running.get()
         self._token = _running.set(self)
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        self.queues, self.places, self.task = None, (), None
+        self.queues, self.places = None, ()
         # The garbage collector closes a coroutine in another context.
         if kind is not GeneratorExit:
             _running.reset(self._token)
@@ -61,8 +58,8 @@ def outside_transaction() -> Iterator[None]:
     """Says that the calls in a `with` block are meant to bypass the transaction or update whose function runs.
 
     They take effect at once, stay if the function fails, and are repeated if it runs again. Elsewhere in a function,
-    such calls issue a `UserWarning`, once for each line. The client finds them through context variables, so it notices
-    those of the tasks that the function starts, but not those of other threads.
+    such calls raise `RuntimeError`. The client finds them through context variables, so it notices those of the tasks
+    that the function starts, but not those of other threads.
     """
     outer = _excused.get()
     _excused.set(_running.get())
@@ -72,19 +69,17 @@ def outside_transaction() -> Iterator[None]:
         _excused.set(outer)
 
 
-def warn_if_escaping(core: Callable[[], Core], instead: str) -> None:
+def check_not_escaping(core: Callable[[], Core], instead: str) -> None:
     """Each read and write of a program begins with this. `instead` names the method of `tx[map]` that does the same."""
     running = _running.get()
     while running and running is not _excused.get():
         if running.queues and running.queues is core().key_queues:
             advice = _ADVICE.get(instead) or f"use `tx[map].{instead}` in the function of `client.transact`"
-            warn_once(
-                "this call is not part of the transaction or update whose function makes it. It takes effect on its "
-                f"own, and again after each conflict. Instead, {advice}. "
-                "If this is meant, put the call in `with raftmap.outside_transaction():`",
-                running.task,
+            raise RuntimeError(
+                "this call was not sent: it is not part of the transaction or update whose function makes it, so it "
+                f"would take effect on its own, and again after each conflict. Instead, {advice}. "
+                "If this is meant, put the call in `with raftmap.outside_transaction():`"
             )
-            return
         running = running.outer
 
 

@@ -11,7 +11,6 @@ from . import _transaction_calls as calls
 from ._calls import Call
 from ._core import Core
 from ._errors import ClientClosed, NotApplied, RaftmapError
-from ._home import Home
 from ._listing import Span
 from ._retry import Failed, Next
 from ._transaction_calls import Found, Place, RangeCondition, Snapshot, Write
@@ -46,46 +45,44 @@ class Hold:
         return max(round(deadline - self._io.now(), 3), min(self._core().timeout, READ_TIMEOUT_MIN))
 
     async def take(
-        self, read: Set[Place], written: Set[Place], home: Home, timeout: float | None, spans: Sequence[Span] = ()
+        self, read: Set[Place], written: Set[Place], timeout: float | None, spans: Sequence[Span] = ()
     ) -> Snapshot:
         """Waits for a turn, and reads. With the keys that will be `written`, it waits for the turns that read those."""
         try:
-            snapshot = await self._take_or_hold(read, written, spans, home, timeout)
+            snapshot = await self._take_or_hold(read, written, spans, timeout)
         except NotApplied as error:
             # The written keys may exceed a limit. `Hold` also reads them, for which the user may have no right.
             if not written or error.code not in ("DENIED", "TOO_LARGE"):
                 raise
-            snapshot = await self._take_or_hold(read, set(), spans, home, timeout)
+            snapshot = await self._take_or_hold(read, set(), spans, timeout)
         self.turn = snapshot.turn
         return snapshot
 
     async def _take_or_hold(
-        self, read: Set[Place], written: Set[Place], spans: Sequence[Span], home: Home, timeout: float | None
+        self, read: Set[Place], written: Set[Place], spans: Sequence[Span], timeout: float | None
     ) -> Snapshot:
         if self._can_take or spans:
             try:
-                return await self._core().read_anew(lambda: self._attempt(read, written, spans, home), timeout)
+                return await self._core().read_anew(lambda: self._attempt(read, written, spans), timeout)
             except NotApplied as error:
                 if error.code != "UNSUPPORTED" or spans:
                     raise
                 self._can_take = False
-        return await self._core().call(calls.get(read | written, holds=True).only_in(home), timeout)
+        return await self._core().call(calls.get(read | written, holds=True), timeout)
 
     @contextmanager
-    def _attempt(
-        self, read: Set[Place], written: Set[Place], spans: Sequence[Span], home: Home
-    ) -> Iterator[Call[Snapshot]]:
+    def _attempt(self, read: Set[Place], written: Set[Place], spans: Sequence[Span]) -> Iterator[Call[Snapshot]]:
         """Each has its own ID, because the release of one that has failed may arrive after the next."""
         # Not from `random`, which several processes may have seeded alike.
         turn = secrets.randbits(64) or 1
         try:
-            yield calls.take(turn, read, written, spans).only_in(home)
+            yield calls.take(turn, read, written, spans)
         except Failed as failed:
             if failed.is_unknown_call:
                 unknown = Failed(failed.server, failed.reason, maybe_applied=False, next=Next.END, code="UNSUPPORTED")
                 raise unknown from None
             if failed.is_connected:
-                self._abandon(turn, home)
+                self._abandon(turn)
             raise
         except BaseException as error:
             # The call was cancelled, and `release` follows. A task of a closed event loop can send nothing.
@@ -93,33 +90,31 @@ class Hold:
                 self.turn = turn
             raise
 
-    def _abandon(self, turn: int, home: Home) -> None:
+    def _abandon(self, turn: int) -> None:
         """Ends a turn that may have begun. The caller does not wait for that: its time may be over."""
         with suppress(RuntimeError):
-            self._io.spawn(self._release(turn, home))
+            self._io.spawn(self._release(turn))
 
     async def read(self, core: Core, call: Call[T], timeout: float | None) -> T:
         """Writes that wait for this turn may occupy all places of the client, so its requests need none."""
         return await (core.call_at_once if self.turn and call.response is None else core.call)(call, timeout)
 
-    async def commit(
-        self, found: Found, writes: Mapping[Place, Write], home: Home, ranges: Sequence[RangeCondition] = ()
-    ) -> bool:
-        call, core = calls.commit(found, writes, self.turn, ranges).only_in(home), self._core()
+    async def commit(self, found: Found, writes: Mapping[Place, Write], ranges: Sequence[RangeCondition] = ()) -> bool:
+        call, core = calls.commit(found, writes, self.turn, ranges), self._core()
         succeeded = await (core.call_apart(call) if self.turn else core.call(call, None))
         self.turn = 0
         return succeeded
 
-    async def release(self, home: Home) -> None:
+    async def release(self) -> None:
         if self.turn:
             turn, self.turn = self.turn, 0
-            await self._io.clean_up(self._release(turn, home))
+            await self._io.clean_up(self._release(turn))
 
-    async def _release(self, turn: int, home: Home) -> None:
+    async def _release(self, turn: int) -> None:
         try:
             core = self._core()
-        except ClientClosed:
+        except ClientClosed, NotApplied:
             # The connection stays open for the client's other requests, which may be waiting for this turn.
             core = self._first
         with suppress(RaftmapError, ClientClosed):
-            await core.call_at_once(calls.release(turn).only_in(home), RELEASE_TIMEOUT)
+            await core.call_at_once(calls.release(turn), RELEASE_TIMEOUT)

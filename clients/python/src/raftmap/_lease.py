@@ -6,7 +6,6 @@ import math
 
 from ._clock import NOTICED_WITHIN
 from ._forks import renew_in_children
-from ._home import Home
 from ._io import Io
 
 #: A lock is renewed so many times in its life.
@@ -17,13 +16,11 @@ class Lease:
     """A lock that was taken. It counts as lost once two thirds of its life have passed since the last renewal was sent.
     Others can have it only later. Threads can share a lease. All its times are those of `Io.uptime`."""
 
-    def __init__(self, io: Io, token: int, ttl: float, sent: float, home: Home) -> None:
+    def __init__(self, io: Io, token: int, ttl: float, sent: float) -> None:
         """`sent` is when the request was sent that took the lock."""
         self.token = token
-        #: A restored cluster may have the key with this token, although the lock has had other holders since.
-        self.home = home
         self._io, self._step, self._sent = io, ttl / RENEWALS, sent
-        self._is_lost = False
+        self._is_lost = self._is_loss_reported = False
         self.is_released = False
         #: Whether it belongs to the process that forked this one.
         self.is_inherited = False
@@ -47,9 +44,19 @@ class Lease:
     @property
     def is_lost(self) -> bool:
         # Only the clock knows if this process or the machine has stood still. A lock that was lost once stays lost.
-        if not self.is_released and (self.home.is_left or self._io.uptime() >= self.ends_at):
+        if not self.is_released and self._io.uptime() >= self.ends_at:
             self._is_lost = True
         return self._is_lost
+
+    def report_loss(self) -> bool:
+        """`is_lost` for the program, which then knows of the loss."""
+        is_lost = self.is_lost
+        self._is_loss_reported |= is_lost
+        return is_lost
+
+    @property
+    def is_lost_unnoticed(self) -> bool:
+        return self.is_lost and not self._is_loss_reported
 
     def renewed(self, sent: float) -> None:
         """A renewal has succeeded that was sent then. If it took too long, the lock is lost all the same."""
@@ -67,6 +74,10 @@ class Lease:
         self._is_lost = self.is_lost
         self.is_released = True
         self._ended.set()
+
+    def found_gone(self) -> None:
+        """The release has found the key gone. After a slow release, it may have expired only since the work ended."""
+        self._is_lost |= self._io.uptime() < self._sent + self._step * RENEWALS
 
     async def wait(self, until: float = math.inf) -> bool:
         """Waits until the lock is lost, and returns `True`; `False` at `until`, or once the lock is released."""

@@ -6,7 +6,6 @@ import asyncio
 import math
 import threading
 from collections.abc import Awaitable, Callable, Iterable
-from contextlib import suppress
 from datetime import timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
@@ -16,7 +15,6 @@ from ._asyncio import AsyncioIo
 from ._blocking import BlockingIo, run
 from ._calls import Text, is_function
 from ._clock import uptime
-from ._errors import ClientClosed, RaftmapError
 from ._lease import Lease
 from ._locking import Locking
 from ._transaction import AsyncTransaction, Transaction
@@ -35,6 +33,10 @@ class Lock(Locking):
     """A lock or an election, from `Client.lock` or `Client.lead`. `with` acquires and releases it.
 
     While it is held, a thread renews it. A forked process does not hold the locks of its parent.
+
+    If the lock was lost, the end of the block raises `NotApplied`, unless the block raises another error or the program
+    has seen the loss: by `lost`, by `is_lost`, or by an error of `transact`. If no server responds at the end of the
+    block, the lock expires.
     """
 
     def __init__(
@@ -74,7 +76,11 @@ class Lock(Locking):
         return run(self._transact(then, timeout))
 
     def release(self, *, timeout: float | None = None) -> None:
-        """Lets others have the lock at once. If it is lost already, nothing happens."""
+        """Lets others have the lock at once. Further calls do nothing.
+
+        Raises:
+            NotApplied: If the lock was lost, and the program has not seen that.
+        """
         run(self._release(timeout))
 
     def __enter__(self: L) -> L:
@@ -83,9 +89,7 @@ class Lock(Locking):
     def __exit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        # If nobody can be reached, the lock expires.
-        with suppress(RaftmapError, ClientClosed):
-            self.release()
+        run(self._leave(error))
 
 
 class AsyncLock(Locking):
@@ -133,7 +137,11 @@ class AsyncLock(Locking):
         return await self._transact(then, timeout)
 
     async def release(self, *, timeout: float | None = None) -> None:
-        """Lets others have the lock at once. If it is lost already, nothing happens."""
+        """Lets others have the lock at once. Further calls do nothing.
+
+        Raises:
+            NotApplied: If the lock was lost, and the program has not seen that.
+        """
         await self._release(timeout)
 
     async def __aenter__(self: A) -> A:
@@ -142,8 +150,7 @@ class AsyncLock(Locking):
     async def __aexit__(
         self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
     ) -> None:
-        with suppress(RaftmapError, ClientClosed):
-            await self.release()
+        await self._leave(error)
 
 
 class Lost:
@@ -154,11 +161,11 @@ class Lost:
 
     def is_set(self) -> bool:
         """Whether the lock is lost, or may be."""
-        return self._lease.is_lost
+        return self._lease.report_loss()
 
     def wait(self, timeout: float | None = None) -> bool:
         """Waits until the lock is lost, and returns `True`; `False` after `timeout` seconds, or once it is released."""
-        return run(self._lease.wait(_end(timeout)))
+        return run(self._lease.wait(_end(timeout))) and self.is_set()
 
 
 class AsyncLost:
@@ -169,11 +176,11 @@ class AsyncLost:
 
     def is_set(self) -> bool:
         """Whether the lock is lost, or may be."""
-        return self._lease.is_lost
+        return self._lease.report_loss()
 
     async def wait(self, timeout: float | None = None) -> bool:
         """Waits until the lock is lost, and returns `True`; `False` after `timeout` seconds, or once it is released."""
-        return await self._lease.wait(_end(timeout))
+        return await self._lease.wait(_end(timeout)) and self.is_set()
 
 
 def _end(timeout: float | None) -> float:

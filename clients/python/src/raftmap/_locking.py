@@ -15,11 +15,10 @@ from datetime import timedelta
 from . import _calls as calls
 from ._arguments import check_seconds
 from ._calls import Call, Text
-from ._core import Core
+from ._core import Core, pinned
 from ._errors import ClientClosed, NotApplied, NotFree, RaftmapError
 from ._fence import Fence
-from ._functions import warn_if_escaping
-from ._home import Home
+from ._functions import check_not_escaping
 from ._io import Io
 from ._lease import RENEWALS, Lease
 from ._transact import Transact
@@ -56,10 +55,14 @@ class Locking:
         wait: float | None,
     ) -> None:
         """`core` returns the current one, or raises `ClientClosed`."""
-        self._core, self._io = core, io
+        self._client_core, self._io = core, io
+        #: For the requests of the last acquisition.
+        self._core = core
         self.key = to_bytes(key)
         """The key that is the lock."""
         self._value = None if value is None else to_bytes(value)
+        if ttl is None:
+            raise TypeError("`ttl` must be a number of seconds, not None: a lock always expires")
         self._ttl = to_ttl_ms(ttl) / 1000
         check_seconds("wait", wait)
         self._wait = math.inf if wait is None else wait
@@ -80,7 +83,7 @@ class Locking:
     @property
     def is_lost(self) -> bool:
         """Whether the lock is lost, or may be: no renewal has succeeded for two thirds of its `ttl`."""
-        return self._lease.is_lost
+        return self._lease.report_loss()
 
     @property
     def _lease(self) -> Lease:
@@ -91,59 +94,56 @@ class Locking:
     async def _acquire(self) -> Lease:
         if self._is_taking or (self._last and not (self._last.is_released or self._last.is_lost)):
             raise RuntimeError("this lock is in use: create another one with the same key")
-        warn_if_escaping(self._core, "lock")
+        check_not_escaping(self._client_core, "lock")
         self._is_taking = True
         try:
-            self._last = await self._take()
+            core = pinned(self._client_core)
+            self._last, self._core = await self._take(core), core
             return self._last
         finally:
             self._is_taking = False
 
-    async def _take(self) -> Lease:
+    async def _take(self, core: Callable[[], Core]) -> Lease:
         value = secrets.token_hex(8).encode() if self._value is None else self._value
         take = calls.transact([absent(self.key)], [put(self.key, value, ttl=self._ttl)])
         until = self._io.uptime() + self._wait
         # Most locks are free: nobody has to wait then.
         left = 0.0
         while True:
-            sent, home = self._io.uptime(), self._core().home
+            sent = self._io.uptime()
             # A value that was given can also be that of somebody else, who has the lock.
             ours = has_value(self.key, value) if self._value is None else None
             try:
-                taken = await self._core().transact(take.only_in(home), left, None)
+                taken = await core().transact(take, left, None)
                 if taken.succeeded:
                     token, ours = taken.revision, has_revision(self.key, taken.revision)
                     if self._io.uptime() - sent >= self._ttl / RENEWALS:
                         # It was taken at some moment since then. From now on, its age is known.
                         sent = self._io.uptime()
-                        taken = await self._core().call_at_once(self._renewal(token).only_in(home))
+                        taken = await core().call_at_once(self._renewal(token))
                 if taken.succeeded:
-                    return Lease(self._io, token, self._ttl, sent, home)
+                    return Lease(self._io, token, self._ttl, sent)
             except BaseException as error:
-                if home.is_left and isinstance(error, RaftmapError):
-                    # Whatever the old cluster did with the request, this program has no lock in the new one.
-                    left = 0.0
-                    continue
                 if not isinstance(error, (NotApplied, ClientClosed, GeneratorExit)):
-                    await self._io.clean_up(self._undo(ours, home))
+                    await self._io.clean_up(self._undo(core, ours))
                 raise
             left = until - self._io.uptime()
             if left <= 0:
                 name = self.key.decode(errors="backslashreplace")
                 raise NotFree(f"{name!r} was not free within {self._wait:g} s", code="DEADLINE")
 
-    async def _undo(self, ours: Condition | None, home: Home) -> None:
+    async def _undo(self, core: Callable[[], Core], ours: Condition | None) -> None:
         """Deletes the key if it is ours: what was perhaps taken must not stand in the way of others."""
         if ours:
             with suppress(RaftmapError, ClientClosed):
-                await self._core().call_at_once(calls.transact([ours], [delete(self.key)]).only_in(home), UNDO_TIMEOUT)
+                await core().call_at_once(calls.transact([ours], [delete(self.key)]), UNDO_TIMEOUT)
 
     def _renewal(self, token: int) -> Call[Committed]:
         return calls.transact([has_revision(self.key, token)], [extend(self.key, ttl=self._ttl)])
 
     async def _keep(self, lease: Lease) -> None:
         """Renews the lock until it is released or lost."""
-        renewal = self._renewal(lease.token).only_in(lease.home)
+        renewal = self._renewal(lease.token)
         while not await lease.wait(lease.renewal_at) and not lease.is_released:
             sent = self._io.uptime()
             try:
@@ -163,25 +163,50 @@ class Locking:
         return Transact(self._core, timeout, Fence(self._core, (map or "", self.key), self._lease))
 
     async def _transact(self, then: Iterable[Operation], timeout: float | None) -> Committed:
-        warn_if_escaping(self._core, "transact")
-        return await self._if_held(then, timeout)
-
-    async def _if_held(self, then: Iterable[Operation], timeout: float | None) -> Committed:
+        check_not_escaping(self._core, "transact")
         lease = self._lease
-        if not lease.is_inherited:
-            call = calls.transact([has_revision(self.key, lease.token)], then).only_in(lease.home)
-            try:
-                return await self._core().call_at_once(call, timeout)
-            except NotApplied:
-                if not lease.home.is_left:
-                    raise
-        return Committed(False, 0, [])
+        committed = await self._if_held(lease, then, timeout)
+        if not committed.succeeded:
+            lease.lose()
+        return committed
 
-    async def _release(self, timeout: float | None) -> None:
+    async def _if_held(self, lease: Lease, then: Iterable[Operation], timeout: float | None) -> Committed:
+        call = calls.transact([has_revision(self.key, lease.token)], then)
+        return Committed(False, 0, []) if lease.is_inherited else await self._core().call_at_once(call, timeout)
+
+    async def _release(self, timeout: float | None, *, may_expire: bool = False) -> None:
+        """With `may_expire`, it is no error that the key cannot be deleted."""
+        check_seconds("timeout", timeout)
         lease = self._last
-        if lease and not lease.is_released:
-            lease.release()
-            await self._io.clean_up(self._delete(timeout))
+        if not lease or lease.is_released:
+            return
+        lease.release()
+        was_held = False
 
-    async def _delete(self, timeout: float | None) -> None:
-        await self._if_held([delete(self.key)], timeout)
+        async def delete_key() -> None:
+            nonlocal was_held
+            # No token is given twice, so this proves that nobody else had the lock, even if a renewal was late.
+            was_held = (await self._if_held(lease, [delete(self.key)], timeout)).succeeded
+            if not was_held:
+                lease.found_gone()
+
+        try:
+            await self._io.clean_up(delete_key())
+        except RaftmapError, ClientClosed:
+            if not (may_expire or lease.is_lost_unnoticed):
+                raise
+        if lease.is_lost_unnoticed and not was_held:
+            name = self.key.decode(errors="backslashreplace")
+            raise NotApplied(
+                f"the lock {name!r} is lost, so others may have held it before this program released it: "
+                "check the work that it protected, and write through `lock.transact` or check `lock.is_lost`",
+                is_final=True,
+            )
+
+    async def _leave(self, error: BaseException | None) -> None:
+        """Ends a block, without hiding its error."""
+        try:
+            await self._release(None, may_expire=True)
+        except NotApplied:
+            if error is None:
+                raise

@@ -10,8 +10,8 @@ from . import _messages
 from ._blocking import run
 from ._calls import Message
 from ._clock import now
-from ._core import Core
-from ._functions import warn_if_escaping
+from ._core import Core, pinned
+from ._functions import check_not_escaping
 from ._pages import Pages
 from ._retry import Failed, History
 from ._types import Entry
@@ -38,7 +38,8 @@ class Loop:
     async def next(self) -> list[Entry] | None:
         """The next page; `None` after the last one."""
         if not self.pages:
-            warn_if_escaping(self._core, "keys" if self._request["keysOnly"] else "range")
+            check_not_escaping(self._core, "keys" if self._request["keysOnly"] else "range")
+            self._core = pinned(self._core)
             self.pages = await self._open(self._request)
         while True:
             try:
@@ -68,8 +69,7 @@ class Loop:
     async def _open(self, request: Message) -> Pages:
         core = self._core()
         self._io, self._wait_max = core.io, core.timeout if self._timeout is None else self._timeout
-        # A loop must not continue with the entries of a cluster that has replaced its own.
-        pages = await core.scan(request, self._timeout, is_paced=True, home=self.pages.home if self.pages else None)
+        pages = await core.scan(request, self._timeout, is_paced=True)
         self.report_at = now() + REPORT_INTERVAL
         return pages
 

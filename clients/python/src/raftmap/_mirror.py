@@ -3,57 +3,78 @@
 from __future__ import annotations
 
 import asyncio
+import logging
 import math
 import threading
 from contextlib import suppress
+from copy import copy
+from itertools import chain
 from types import TracebackType
 from typing import TypeVar
 
 from ._arguments import check_seconds
-from ._asyncio import within
-from ._blocking import BlockingGate, run
-from ._calls import Text
-from ._clock import now
-from ._errors import NotApplied
+from ._asyncio import AsyncioIo, within
+from ._blocking import BlockingGate, BlockingIo, run
+from ._calls import CLUSTER_TIME, Text
+from ._clock import now, uptime
+from ._errors import ClientClosed, NotApplied
 from ._forks import renew_in_children
+from ._io import Io
+from ._mirror_clock import MirrorClock
+from ._retry import is_of_other_cluster
 from ._types import Changes, Entry, to_bytes
-from ._watch import AsyncWatch, Watch, Watching
+from ._watch import WAIT, AsyncWatch, Watch, Watching
 
 M = TypeVar("M", bound="Mirror")
 A = TypeVar("A", bound="AsyncMirror")
+
+#: Seconds until a mirror tries again after an error. A refusal returns at once.
+RETRY_PAUSE = 0.5
+#: Seconds beyond `WAIT` within which a message is prompt, and seconds to ask for the cluster's time.
+PATIENCE = 1.0
+
+_log = logging.getLogger("raftmap")
 
 
 class Mirrored:
     """What both kinds of mirrors share. To read from them takes no network."""
 
-    def __init__(self, watching: Watching) -> None:
-        self._watching = watching
-        self._lock = threading.Lock()
+    def __init__(self, watching: Watching, io: Io) -> None:
+        self._watching, self._io = watching, io
+        self._lock, self._closed = threading.Lock(), io.flag()
         self._entries: dict[bytes, Entry] = {}
         self._revision = 0
+        self._clock = MirrorClock()
+        #: Whether the clock may be behind, because the last messages may have told of old writes.
+        self._needs_time = False
         #: How many times something has changed, and how many of these `changed` has told.
         self._changes = self._told = 0
+        #: What `changed` raises next, and what reads raise until the copy is current again.
         self._error: NotApplied | None = None
+        self._refusal: NotApplied | None = None
+        self._is_failing = False
         renew_in_children(self)
 
     def _renew(self) -> None:
-        self._lock = threading.Lock()
+        self._lock, self._closed = threading.Lock(), self._io.flag()
 
     def _resume(self) -> None:
         """Resumes the updates if a fork has stopped them, or raises if that is not possible."""
 
+    async def _notify(self) -> None:
+        """Wakes the callers of `changed`."""
+        raise NotImplementedError
+
     def get(self, key: Text) -> Entry | None:
         """Returns the entry of `key`; `None` if the key does not exist."""
-        self._resume()
+        self._check_readable()
         with self._lock:
             entry = self._entries.get(to_bytes(key))
-            return entry if entry and self._exists(entry) else None
+            return entry if entry and (entry.expires_at_ms is None or entry.expires_at_ms > self._time_ms()) else None
 
     def entries(self) -> list[Entry]:
         """Returns all entries, in key order."""
-        self._resume()
-        with self._lock:
-            return sorted(filter(self._exists, self._entries.values()), key=lambda entry: entry.key)
+        return sorted(self._unexpired(), key=lambda entry: entry.key)
 
     @property
     def revision(self) -> int:
@@ -67,25 +88,87 @@ class Mirrored:
         self._resume()
         return self._watching.age
 
-    def _count(self) -> int:
+    def _unexpired(self) -> list[Entry]:
+        self._check_readable()
+        with self._lock:
+            time_ms, entries = self._time_ms(), self._entries.values()
+            return [entry for entry in entries if entry.expires_at_ms is None or entry.expires_at_ms > time_ms]
+
+    def _time_ms(self) -> float:
+        return self._clock.time_ms(uptime())
+
+    def _check_readable(self) -> None:
         self._resume()
-        with self._lock:
-            return sum(map(self._exists, self._entries.values()))
+        if refusal := self._refusal:
+            # The same object would collect the tracebacks of all reads.
+            raise copy(refusal)
 
-    def _exists(self, entry: Entry) -> bool:
-        return entry.expires_at_ms is None or entry.expires_at_ms > self._watching.time_ms
+    async def _load(self) -> None:
+        if not await self._advance():
+            raise ClientClosed
+        self._told = self._changes
 
-    def _apply(self, changes: Changes) -> None:
+    async def _follow(self) -> None:
+        while not self._watching.has_ended:
+            if not await self._try_advance():
+                await self._closed.wait(RETRY_PAUSE)
+        await self._notify()
+
+    async def _try_advance(self) -> bool:
+        """Keeps any error for the program, and returns whether there was none."""
+        try:
+            await self._advance()
+        except Exception as error:
+            self._fail(error if isinstance(error, NotApplied) else NotApplied(repr(error), is_final=True))
+        if self._has_news:
+            await self._notify()
+        return not self._is_failing
+
+    async def _advance(self) -> bool:
+        """Takes in the next message. Returns `False` if the mirror is closed instead."""
+        # After an error, reads may be waiting for the confirmation that nothing has changed.
+        if not (page := await self._watching._next_page(0 if self._is_failing else WAIT)):
+            return False
+        arrived_at = uptime()
+        is_prompt = not (page.reset or self._is_failing) and arrived_at - self._clock.arrived_at < WAIT + PATIENCE
+        clock = self._clock.after(page, arrived_at, is_prompt=is_prompt)
+        self._needs_time |= not is_prompt
+        self._apply(page, await self._synchronized(clock, page) if self._needs_time else clock)
+        return True
+
+    def _apply(self, page: Changes, clock: MirrorClock) -> None:
         with self._lock:
-            if changes.reset:
+            if page.reset:
                 self._entries = {}
-            for change in changes.changes:
+            for change in page.changes:
                 if change.entry:
                     self._entries[change.key] = change.entry
                 else:
                     self._entries.pop(change.key, None)
-            self._revision, self._error = changes.revision, None
-            self._changes += 1
+            self._clock, self._refusal, self._is_failing = clock, None, False
+            if page.reset or page.changes:
+                self._revision, self._error = page.revision, None
+                self._changes += 1
+
+    async def _synchronized(self, clock: MirrorClock, page: Changes) -> MirrorClock:
+        """Asks for the cluster's time if any entry expires. After a failure, it asks at the next message."""
+        self._needs_time = False
+        entries = chain(self._entries.values(), (change.entry for change in page.changes))
+        if not any(entry and entry.expires_at_ms for entry in entries):
+            return clock
+        try:
+            time_ms = await self._watching._core().call_at_once(CLUSTER_TIME, PATIENCE)
+        except (NotApplied, ClientClosed) as error:
+            self._needs_time = isinstance(error, NotApplied) and not error.is_final
+            return clock
+        return MirrorClock(page.time_ms, time_ms, uptime())
+
+    def _fail(self, error: NotApplied) -> None:
+        if not self._is_failing:
+            _log.warning("a mirror is not being updated, and keeps trying: %s", error)
+        if error.is_final or error.code in ("UNAUTHENTICATED", "DENIED") or is_of_other_cluster(error):
+            self._refusal = error
+        self._error, self._is_failing = error, True
 
     def _take_news(self) -> int:
         """What `changed` returns, or raises."""
@@ -103,19 +186,22 @@ class Mirrored:
 class Mirror(Mirrored):
     """A copy of the entries under a prefix, which a thread keeps up to date until `close()` or the end of `with`.
 
+    It never returns an expired entry, and it continues after any error. While no server responds, reads return the
+    copy, and `age` grows. While the servers refuse the client or belong to another cluster, reads raise `NotApplied`.
+
     In a forked process, the first use waits until it has loaded the entries again.
     """
 
     def __init__(self, watch: Watch) -> None:
         self._watch = watch
         self._news = threading.Condition()
-        super().__init__(watch)
-        self._apply(next(watch))
-        self._told = self._changes
+        self._has_thread = True
+        super().__init__(watch, BlockingIo())
+        run(self._load())
         self._start_thread()
 
     def _start_thread(self) -> None:
-        threading.Thread(target=self._follow, name="raftmap mirror", daemon=True).start()
+        threading.Thread(target=lambda: run(self._follow()), name="raftmap mirror", daemon=True).start()
         self._has_thread = True
 
     def _renew(self) -> None:
@@ -131,11 +217,7 @@ class Mirror(Mirrored):
         try:
             if self._has_thread:
                 return
-            try:
-                if entries := next(self._watch, None):
-                    self._apply(entries)
-            except NotApplied as error:
-                self._error = error
+            run(self._try_advance())
             self._start_thread()
         finally:
             self._resuming.leave()
@@ -146,7 +228,7 @@ class Mirror(Mirrored):
         It returns `None` after `timeout` seconds, or once the mirror is closed.
 
         Raises:
-            NotApplied: If no server responds. The mirror keeps what it has, and continues when one does.
+            NotApplied: If no server responds, or the servers refuse the mirror. It keeps trying.
         """
         check_seconds("timeout", timeout)
         self._resume()
@@ -157,22 +239,12 @@ class Mirror(Mirrored):
     def close(self) -> None:
         """Stops updating the copy."""
         self._watch.close()
+        self._closed.set()
+        run(self._notify())
+
+    async def _notify(self) -> None:
         with self._news:
             self._news.notify_all()
-
-    def _follow(self) -> None:
-        while not self._watch.has_ended:
-            try:
-                for changes in self._watch:
-                    self._apply(changes)
-                    with self._news:
-                        self._news.notify_all()
-            except NotApplied as error:
-                self._error = error
-                if error.is_final:
-                    self._watch.close()
-            with self._news:
-                self._news.notify_all()
 
     def __enter__(self: M) -> M:
         return self
@@ -186,18 +258,20 @@ class Mirror(Mirrored):
 class AsyncMirror(Mirrored):
     """Like `Mirror`, but a task keeps it up to date. Await `changed` and `close`; reads need no `await`.
 
-    It belongs to its event loop. In a forked process, its use raises `RuntimeError`.
+    It belongs to its event loop. In a forked process, or once that loop has ended, its use raises `RuntimeError`.
     """
 
     _is_inherited = False
 
-    def __init__(self, watch: AsyncWatch, first: Changes) -> None:
-        super().__init__(watch)
+    def __init__(self, watch: AsyncWatch) -> None:
+        super().__init__(watch, AsyncioIo())
         self._watch = watch
         self._news = asyncio.Condition()
-        self._apply(first)
-        self._told = self._changes
+
+    async def _start(self: A) -> A:
+        await self._load()
         self._following = asyncio.ensure_future(self._follow())
+        return self
 
     def _renew(self) -> None:
         super()._renew()
@@ -206,6 +280,12 @@ class AsyncMirror(Mirrored):
     def _resume(self) -> None:
         if self._is_inherited:
             raise RuntimeError("this mirror is updated by the event loop of another process: create it after the fork")
+        task = self._following
+        is_stopped = task.cancelled() if task.done() else task.get_loop().is_closed()
+        if is_stopped and not self._watch._poll.has_ended:
+            raise RuntimeError(
+                "the task that updated this mirror has ended: create it in an event loop that keeps running"
+            )
 
     async def changed(self, *, timeout: float | None = None) -> int | None:
         """Waits until something has changed since the last call, and returns the revision.
@@ -213,7 +293,7 @@ class AsyncMirror(Mirrored):
         It returns `None` after `timeout` seconds, or once the mirror is closed.
 
         Raises:
-            NotApplied: If no server responds. The mirror keeps what it has, and continues when one does.
+            NotApplied: If no server responds, or the servers refuse the mirror. It keeps trying.
         """
         check_seconds("timeout", timeout)
         self._resume()
@@ -229,19 +309,9 @@ class AsyncMirror(Mirrored):
     async def close(self) -> None:
         """Stops updating the copy."""
         await self._watch.close()
-        await self._following
-
-    async def _follow(self) -> None:
-        while not self._watch.has_ended:
-            try:
-                async for changes in self._watch:
-                    self._apply(changes)
-                    await self._notify()
-            except NotApplied as error:
-                self._error = error
-                if error.is_final:
-                    await self._watch.close()
-            await self._notify()
+        if not (self._following.done() or self._following.get_loop().is_closed()):
+            self._closed.set()
+            await self._following
 
     async def _notify(self) -> None:
         async with self._news:

@@ -64,7 +64,7 @@ class NamedValues:
             if key not in assigned and own and coding.fingerprint(value) == self._as_read[stored]:
                 continue
             if uses[id(value)] > 1 and assigned.get(key) and assigned[key] != coding.fingerprint(value):
-                raise ValueError(
+                raise TypeError(
                     f"the function changed an object after setting it to the key {key!r}, "
                     "and another key has the same object: set a copy"
                 )

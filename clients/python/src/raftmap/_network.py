@@ -23,7 +23,7 @@ from ._home import Mark, Verdict
 from ._http2 import ProtocolError
 from ._io import Io, LookupTimeout
 from ._poll import Poll
-from ._retry import Failed, Next
+from ._retry import OTHER_CLUSTER, Failed, Next
 from ._settings import Settings
 from ._tls import ProtocolMismatch
 
@@ -78,12 +78,6 @@ class Network:
         for connection in self._connections.pop(server, []):
             connection.retire()
 
-    def retire_strays(self) -> None:
-        """Closes the connections to a cluster that the client has left."""
-        for server in list(self._connections):
-            if server.home.is_left:
-                self.retire(server)
-
     def renew_credentials(self) -> bool:
         """After a refusal: retires the connections with outdated credentials. Returns whether there are newer ones."""
         access = self._settings.credentials.current()
@@ -113,17 +107,19 @@ class Network:
                 raise Failed.mismatch(server.name) from None
         except Failed as failed:
             failed.maybe_applied = False
-            if not server.is_given:
-                # Anything can be at a learned address, so its refusal does not end a call.
+            if not server.is_given or self._cluster.home.headers:
+                # The address may lead to another cluster, so its refusal alone does not end a call.
                 failed.is_refusal |= failed.next is Next.END
                 failed.next, failed.is_connected = Next.ELSEWHERE, server.is_proven
             raise
-        verdict = self._cluster.judge(server, mark, known, self._io.uptime())
+        verdict = self._cluster.judge(server, mark, known)
         if verdict is Verdict.FOREIGN:
             self.retire(server)
-            raise Failed(server.name, "this address leads to another cluster", maybe_applied=False, is_connected=False)
+            code = OTHER_CLUSTER if self._cluster.home.is_expected_at(server.name) else ""
+            reason = "this address leads to another cluster"
+            raise Failed(server.name, reason, maybe_applied=False, code=code, is_connected=False)
         if verdict is Verdict.OWN:
-            for gone in self._cluster.learn(server.home, known, self._io.uptime()):
+            for gone in self._cluster.learn(known, self._io.uptime()):
                 self.retire(gone)
             self._resolve_ahead()
 
@@ -298,7 +294,9 @@ class Network:
         try:
             self._resolve_ahead()
             access = self._settings.credentials.current()
-            connection = await _connection.connect(self._io, server.endpoint, access, server.home, min(deadline, end))
+            connection = await _connection.connect(
+                self._io, server.endpoint, access, self._cluster.home, min(deadline, end)
+            )
             await self._verify(server, connection, deadline, extra if is_usual else 0.0)
         except Failed as failed:
             if self._io.now() < deadline:

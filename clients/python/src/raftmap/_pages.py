@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import deque
 
 from . import _messages
-from ._home import Home
 from ._retry import Failed
 from ._stream import Stream
 from ._types import Entry
@@ -24,10 +23,6 @@ class Pages:
         self.revision = 0
         #: After the last page: whether entries remain beyond the limit.
         self.more = False
-
-    @property
-    def home(self) -> Home:
-        return self._stream.server.home
 
     async def load(self, ahead_bytes: float, deadline: float) -> None:
         """Reads the first page, and then until there are so many bytes."""

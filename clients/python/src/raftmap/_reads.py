@@ -13,11 +13,10 @@ from contextlib import contextmanager
 from typing import NamedTuple, TypeVar
 
 from . import _transaction_calls as calls
-from ._calls import Call
+from ._calls import Call, get_many
 from ._core import Core
 from ._errors import ClientClosed, NotApplied, RaftmapError
 from ._hold import Hold
-from ._home import Home
 from ._listing import Listing, Page, Query, Span
 from ._transaction_calls import Found, Place, RangeCondition, Snapshot
 from ._types import Entry
@@ -43,13 +42,11 @@ class Deadline(NamedTuple):
 
 
 class Reads:
-    def __init__(
-        self, core: Callable[[], Core], hold: Hold, home: Home, deadline: Deadline, ahead: Snapshot | None
-    ) -> None:
+    def __init__(self, core: Callable[[], Core], hold: Hold, deadline: Deadline, ahead: Snapshot | None) -> None:
         """`ahead` has the keys that the function will probably read."""
-        self._core, self._hold, self._home, self.deadline = core, hold, home, deadline
+        self._core, self._hold, self.deadline = core, hold, deadline
         self._revision, self._ahead = (ahead.revision, ahead.found) if ahead else (0, {})
-        self._io = core().io
+        self._io, self._home = core().io, core().home
         self._validating = self._io.gate(1)
         #: The keys that were read singly.
         self.found: Found = {}
@@ -64,7 +61,7 @@ class Reads:
         #: The keys of a read that has found a conflict, and the earlier keys as it has found them.
         self.missed: list[Place] = []
         self.found_later: Found = {}
-        self.is_over = False
+        self.is_over = self.deletes_range = False
 
     def check(self) -> None:
         if self.is_over:
@@ -82,6 +79,8 @@ class Reads:
         ]
 
     def explained(self, error: Exception) -> Exception:
+        if self.deletes_range and isinstance(error, NotApplied) and error.code == "TOO_LARGE":
+            return _too_large_to_delete(error)
         return explained(error, "ranges in transactions need") if self.asked else explained(error)
 
     async def get(self, name: str, places: Collection[Place]) -> None:
@@ -145,14 +144,27 @@ class Reads:
                     self._validating.leave()
         return self._counted[span]
 
+    async def check_room(self, keys: int) -> None:
+        """Fails if no request can delete so many keys, so that a huge range is not listed to its end.
+
+        Only a refusal tells the servers' limit. They count the keys of a get before they find that these are empty.
+        """
+        with self._dooming():
+            try:
+                await self._call(self._core(), get_many([b""] * keys, False, 0))
+            except NotApplied as error:
+                if error.code == "TOO_LARGE":
+                    raise _too_large_to_delete(error) from None
+                if not error.is_final:
+                    raise
+
     @contextmanager
     def _dooming(self) -> Iterator[None]:
         """A read that fails ends the attempt, even if the function catches the error."""
         try:
             yield
         except (RaftmapError, ClientClosed) as error:
-            is_replaced = isinstance(error, NotApplied) and self._home.is_left
-            self.doom = self.doom or (Conflict() if is_replaced else self.explained(error))
+            self.doom = self.doom or self.explained(error)
         self.check()
 
     def _may_be_refused(self, span: Span) -> bool:
@@ -191,11 +203,19 @@ class Reads:
         return read
 
     async def _call(self, core: Core, call: Call[T]) -> T:
-        return await self._hold.read(core, call.only_in(self._home), self._hold.time_for_read(self.deadline.time))
+        return await self._hold.read(core, call, self._hold.time_for_read(self.deadline.time))
 
 
 def _revision(entry: Entry | None) -> int:
     return entry.revision if entry else 0
+
+
+def _too_large_to_delete(error: NotApplied) -> NotApplied:
+    reason = (
+        "the deletes of the range do not fit one request, so nothing was deleted: pass a `limit` to `delete_range`, "
+        "such as 1000 or a lower one than before, and repeat the call until it returns 0"
+    )
+    return NotApplied(reason, code=error.code, field=error.field, limit=error.limit, server=error.server, is_final=True)
 
 
 def explained(error: Exception, what: str = "transactions over several maps need") -> Exception:

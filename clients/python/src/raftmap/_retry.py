@@ -8,12 +8,15 @@ from enum import Enum
 from types import MappingProxyType
 
 from ._errors import NotApplied, OutcomeUnknown, RaftmapError
+from ._home import HEADER
 
 #: Seconds: the longest pause before the second attempt, which doubles with each attempt, and its maximum.
 PAUSE_FIRST, PAUSE_MAX = 0.01, 0.5
 #: Seconds that a server can ask to wait at most.
 RETRY_AFTER_MAX = 5.0
 TIME_FACTOR_MAX = 1 << 16
+#: The code of an attempt at a server of another cluster. Programs get `NODE_UNFIT`, as if the server had refused it.
+OTHER_CLUSTER = "OTHER_CLUSTER"
 
 
 class Next(Enum):
@@ -100,6 +103,7 @@ class History:
     _last: Failed | None = None
     _silent: Mapping[str, str] = MappingProxyType({})
     _refusing: frozenset[str] = frozenset()
+    _foreign: frozenset[str] = frozenset()
 
     def __init__(self, is_write: bool) -> None:
         self.is_write = is_write
@@ -115,6 +119,10 @@ class History:
             self._silent = {**self._silent, failed.server: failed.reason}
         if failed.is_refusal:
             self._refusing |= {failed.server}
+        if failed.code == OTHER_CLUSTER:
+            self._foreign |= {failed.server}
+            if self._last and self._last.server == failed.server:
+                self._last = None
         following = failed.next
         if following is Next.ELSEWHERE and servers and self._refusing.issuperset(servers):
             following = Next.END
@@ -140,16 +148,18 @@ class History:
     def error(self, *, gave_up_after: float | None = None) -> RaftmapError:
         """The error of a call that ends here: because it cannot succeed, or because its time is over."""
         last = self._last or Failed("", "there was no time for an attempt", maybe_applied=False)
-        reason, server = last.reason, last.server
+        reason, server, code, field = last.reason, last.server, last.code, last.field
         if not last.code and len(self._silent) > 1:
             reason = "no server responded: " + "; ".join(f"{name}: {why}" for name, why in self._silent.items())
             server = ""
+        if last.code == OTHER_CLUSTER:
+            reason, server, code, field = _other_cluster(self._foreign), "", "NODE_UNFIT", HEADER
         if gave_up_after is not None:
             reason += f"; gave up after {gave_up_after:g} s"
         return (OutcomeUnknown if self.maybe_applied else NotApplied)(
             reason,
-            code=last.code,
-            field=last.field,
+            code=code,
+            field=field,
             limit=last.limit,
             server=server,
             attempts=self._attempts,
@@ -169,5 +179,20 @@ class Run(History):
         self.timeout, self.deadline, self.is_write = timeout, since + timeout, is_write
 
 
+def is_of_other_cluster(error: RaftmapError) -> bool:
+    """A server that cannot tell its cluster yet sends the same field, but its error names it."""
+    return error.field == HEADER and not error.server
+
+
+def _other_cluster(servers: Collection[str]) -> str:
+    return (
+        f"the servers at {', '.join(sorted(servers))} belong to another cluster, and this client stays with its own: "
+        "if the cluster was restored or replaced on purpose, restart this program"
+    )
+
+
 def _weight(failed: Failed) -> int:
-    return {"": 0, "DEADLINE": 1}.get(failed.code, 2)
+    # Only the last two show that a server of the client's own cluster has responded.
+    if failed.field == HEADER:
+        return 1
+    return {"": 0, OTHER_CLUSTER: 2, "DEADLINE": 3}.get(failed.code, 4)

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 from . import _transaction_calls as calls
 from ._coding import Coding
-from ._core import Core
+from ._core import Core, pinned
 from ._errors import NotApplied, RaftmapError
 from ._hold import CONFLICTS_BEFORE_HOLD, Hold, waited_in_vain
 from ._key_queues import KeyQueues
@@ -53,11 +53,9 @@ class Rewrite:
     def __init__(self, core: Callable[[], Core], coding: Coding[Any, Any], keys: Collection[bytes]) -> None:
         """`core` returns the current one of the map, or raises `ClientClosed`."""
         first = core()
-        self._core, self._coding, self._keys = core, coding, keys
+        self._core, self._coding, self._keys = pinned(core), coding, keys
         self._io, self._queues, self._timeout = first.io, first.key_queues, first.timeout
-        # In another cluster, the same revision of a key can have another value.
-        self._home = first.home
-        self.hold, self._can_hold = Hold(core), True
+        self.hold, self._can_hold = Hold(self._core), True
         self.conflicts, self._pause = Conflicts(self._timeout), 0.0
         self._revisions = Revisions()
         #: The entries, unless they have to be read.
@@ -73,8 +71,6 @@ class Rewrite:
         """After a conflict, this may need no request."""
         if self.hold.turn:
             await self.end()
-        if self._home.is_left:
-            self._home, self._found = self._core().home, None
         if self._can_hold and self.conflicts.count >= CONFLICTS_BEFORE_HOLD:
             await self._take_hold(timeout)
         if self._pause:
@@ -87,10 +83,14 @@ class Rewrite:
         self.needs_read = False
         return self._found
 
+    def start_with(self, found: Found) -> None:
+        """Saves the first `read` its request."""
+        self._found = found
+
     async def _take_hold(self, timeout: float | None) -> None:
         places = {(self._coding.name, key) for key in self._keys}
         try:
-            self._found, self._pause = (await self.hold.take(places, places, self._home, timeout)).found, 0.0
+            self._found, self._pause = (await self.hold.take(places, places, timeout)).found, 0.0
         except NotApplied as error:
             if waited_in_vain(error):
                 raise self.gave_up(has_waited=True) from None
@@ -103,16 +103,11 @@ class Rewrite:
         """Returns whether the keys were still as `read` has returned them."""
         found, sent = self.found, self._io.now()
         self._found, self.needs_read = None, True
-        try:
-            if self.hold.turn:
-                succeeded = await noting_outages(self._queues, self.hold.commit(found, writes, self._home))
-            else:
-                self._found = await self._replace(found, writes)
-                succeeded = self._found is None
-        except NotApplied:
-            if not self._home.is_left:
-                raise
-            return False
+        if self.hold.turn:
+            succeeded = await noting_outages(self._queues, self.hold.commit(found, writes))
+        else:
+            self._found = await self._replace(found, writes)
+            succeeded = self._found is None
         if not succeeded:
             self._revisions.note(found)
             self._revisions.note(self._found or {})
@@ -126,7 +121,7 @@ class Rewrite:
         return self._found == before
 
     def end(self) -> Awaitable[None]:
-        return self.hold.release(self._home)
+        return self.hold.release()
 
     def gave_up(self, *, has_waited: bool = False) -> NotApplied:
         changed = sorted(self._revisions.changed)
@@ -143,7 +138,7 @@ class Rewrite:
 
     async def _replace(self, found: Found, writes: Mapping[Place, Write]) -> Found | None:
         def send(checks_expiry: bool) -> Awaitable[Found | None]:
-            call = calls.replace(found, writes, checks_expiry=checks_expiry).only_in(self._home)
+            call = calls.replace(found, writes, checks_expiry=checks_expiry)
             return noting_outages(self._queues, self._core().call(call, None))
 
         try:

@@ -6,6 +6,7 @@ import dataclasses
 from collections import deque
 from collections.abc import Mapping
 from datetime import datetime
+from decimal import Decimal
 from typing import Any
 
 #: Instead of a validated value: the validators explain no difference.
@@ -29,9 +30,16 @@ def difference(given: Any, read: Any, validated: Any) -> str:
     elif isinstance(given, _SEQUENCES) and isinstance(read, _SEQUENCES) and len(given) == len(read):
         converted = validated if isinstance(validated, _SEQUENCES) else ()
         return _of_parts(dict(enumerate(given)), dict(enumerate(read)), dict(enumerate(converted)))
+    if type(read) is float and isinstance(given, (int, Decimal)) and _is_rounded(Decimal(given), read):
+        return " would be rounded"
     if _is_same(given, read) or (validated is not UNCONVERTED and not _is_same(given, validated)):
         return ""
     return " would change" if type(read) is type(given) else _becomes(given, read)
+
+
+def _is_rounded(given: Decimal, read: float) -> bool:
+    """pydantic converts a number to the nearest float. Any other result is that of a validator."""
+    return given.is_finite() and float(given) == read and given not in (Decimal(read), Decimal(repr(read)))
 
 
 def _of_instances(given: Any, fields: dict[str, Any], read: Any, validated: Any) -> str:

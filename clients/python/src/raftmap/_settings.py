@@ -7,15 +7,16 @@ import weakref
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
+from functools import cached_property
 from pathlib import Path
 from typing import TypeVar
 
 from . import _endpoints, _isolation, _security
 from ._arguments import check_flag, check_map_name, check_seconds
-from ._callers import warn
 from ._credentials import Credentials
 from ._endpoints import Endpoint
 from ._errors import ConfigurationError
+from ._home import Home
 from ._security import Pem
 
 C = TypeVar("C", bound="Configured")
@@ -33,13 +34,21 @@ class Settings:
     #: Those that were active when the client was created.
     isolations: list[_isolation.Isolation] = field(default_factory=_isolation.active.copy)
 
+    @cached_property
+    def home(self) -> Home:
+        """Each `Core` of a client gets its settings, so all stay with the same cluster."""
+        return Home([str(endpoint) for endpoint in self.endpoints])
 
-#: The clients that `from_environment` has created.
+
+#: All clients, and those that `from_environment` has created.
+_clients: weakref.WeakSet[Configured] = weakref.WeakSet()
 _of_environment: weakref.WeakSet[Configured] = weakref.WeakSet()
 
 
 class Configured:
     """What both clients have in common: how they are created."""
+
+    _is_closed = False
 
     def __init__(
         self,
@@ -81,8 +90,8 @@ class Configured:
             ConfigurationError: If an argument is invalid.
             OSError: If a file cannot be read.
         """
-        check_seconds("timeout", timeout)
-        check_seconds("attempt_timeout", attempt_timeout)
+        check_seconds("timeout", timeout, is_optional=False)
+        check_seconds("attempt_timeout", attempt_timeout, is_optional=False)
         check_flag("discover", discover)
         check_map_name(map)
         if certs is not None:
@@ -91,7 +100,7 @@ class Configured:
                 certificate = _security.in_folder(certs, f"{name or 'client'}.pem")
                 key = _security.in_folder(certs, f"{name or 'client'}.key")
             elif name is not None:
-                warn("`name` is ignored, because a token or a certificate is given: remove one of them")
+                raise ConfigurationError("both `name` and a token or a certificate are given: remove one of them")
         elif name is not None:
             raise ConfigurationError("the name of a certificate needs the folder that contains it (`certs`)")
         if ca is None and (certificate is not None or key is not None):
@@ -107,13 +116,14 @@ class Configured:
         )
         self._map = map
         self._start()
+        _clients.add(self)
 
     def _start(self) -> None:
         """Prepares the client for its first call."""
         raise NotImplementedError
 
     def _move(self, settings: Settings, map: str) -> None:
-        """Continues as if another cluster had replaced the client's."""
+        """Continues at a test server, or returns from one."""
         raise NotImplementedError
 
     @classmethod
@@ -158,6 +168,12 @@ class Configured:
         )
         _of_environment.add(client)
         return client
+
+
+def endpoints_outside_tests() -> list[Endpoint]:
+    """Those of the open clients that were created while no test server ran."""
+    settings = [client._settings for client in _clients.copy() if not client._is_closed]
+    return [endpoint for each in settings if not each.isolations for endpoint in each.endpoints]
 
 
 @contextmanager

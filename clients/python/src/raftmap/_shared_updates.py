@@ -17,7 +17,7 @@ from typing import Any
 from ._coding import Coding
 from ._core import Core
 from ._errors import ClientClosed, NotApplied, OutcomeUnknown, RaftmapError
-from ._functions import Running, check_not_nested, is_late, is_nested, warn_if_escaping
+from ._functions import Running, check_not_escaping, check_not_nested, is_late, is_nested
 from ._io import Flag
 from ._key_queues import Ticket
 from ._rewrite import Rewrite
@@ -61,7 +61,7 @@ async def update(core: Callable[[], Core], coding: Coding[Any, Any], key: bytes,
     first, may_queue = core(), not is_nested()
     queues, place = first.key_queues, (coding.name, key)
     check_not_nested(queues, coding, [key])
-    warn_if_escaping(core, "update")
+    check_not_escaping(core, "update")
     caller = Caller(change, ttl_ms, first.io.now() + first.timeout)
     while True:
         batch: Batch | None = None

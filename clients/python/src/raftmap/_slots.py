@@ -11,7 +11,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from ._callers import warn
 from ._coding import IMMUTABLE, Coding, Original
 from ._moves import Stored, check_nothing_is_lost
 from ._transaction_calls import Place
@@ -146,7 +145,11 @@ class Slots(dict[Place, Slot]):
         for slot in self.values():
             self._store_late_change(slot)
             if self._has_late_change(slot):
-                _warn_of_late_change(slot, "is not stored, because the object was set to several keys")
+                raise TypeError(
+                    f"the function changed an object after setting it to the key {slot.key!r} of the map "
+                    f"{slot.coding.name!r} and to another key, so nothing was written: "
+                    "set the object again after the change, or change a copy"
+                )
         for each in self._superseded.values():
             if each.home and each.has_changed():
                 raise RuntimeError(
@@ -179,10 +182,9 @@ class Slots(dict[Place, Slot]):
         return not (read and read.is_owned) and slot.given.has_changed()
 
     def _store_late_change(self, slot: Slot) -> None:
-        """Programs of release 0.4.0 rely on this, as with a `dict`."""
+        """As in a `dict`, a change reaches the one key that the object was set to."""
         if not slot.given or slot.given.has_several_targets or not self._has_late_change(slot):
             return
-        _warn_of_late_change(slot, "is stored, but only by the Python client")
         assert slot.stored is not None
         coding, value = slot.given.coding, slot.given.value
         slot.stored = coding.replacement(slot.key, value, coding.original(slot.stored))
@@ -205,10 +207,3 @@ class Slots(dict[Place, Slot]):
     def _supersede(self, slot: Slot) -> None:
         if slot.owned:
             self._superseded[id(slot.owned.value)], slot.owned = slot.owned, None
-
-
-def _warn_of_late_change(slot: Slot, effect: str) -> None:
-    warn(
-        f"a transaction changed an object after setting it in the map {slot.coding.name!r}. The change {effect}: "
-        "set the object again after the change, or change a copy"
-    )

@@ -17,10 +17,10 @@ from typing import TypeVar
 from . import _transaction_calls as calls
 from ._arguments import check_seconds
 from ._attempt import Attempt
-from ._core import Core
+from ._core import Core, pinned
 from ._errors import NotApplied
 from ._fence import Fence
-from ._functions import Running, is_nested, warn_if_escaping
+from ._functions import Running, check_not_escaping, is_nested
 from ._hold import CONFLICTS_BEFORE_HOLD, Hold, waited_in_vain
 from ._key_queues import Ticket
 from ._listing import Span
@@ -36,12 +36,12 @@ class Transact:
 
     def __init__(self, core: Callable[[], Core], timeout: float | None, fence: Fence | None = None) -> None:
         check_seconds("timeout", timeout)
-        warn_if_escaping(core, "transact")
+        check_not_escaping(core, "transact")
         first = core()
-        self._core, self._io, self._queues, self._home = core, first.io, first.key_queues, first.home
+        self._core, self._io, self._queues = pinned(core), first.io, first.key_queues
         self._timeout, self._fence = first.timeout if timeout is None else timeout, fence
         self._deadline = self._io.now() + self._timeout
-        self._hold, self._ticket, self._may_queue = Hold(core), Ticket(), not is_nested()
+        self._hold, self._ticket, self._may_queue = Hold(self._core), Ticket(), not is_nested()
         self._attempts = self._conflicts = 0
         #: The keys and ranges of earlier attempts.
         self._read: set[Place] = set()
@@ -56,7 +56,7 @@ class Transact:
         ahead: Snapshot | None = None
         try:
             while True:
-                reads = Reads(self._core, self._hold, self._home, Deadline(self._deadline, self._gave_up), ahead)
+                reads = Reads(self._core, self._hold, Deadline(self._deadline, self._gave_up), ahead)
                 attempt, yields = Attempt(reads, self._queues), False
                 writes: dict[Place, Write] = {}
                 try:
@@ -76,14 +76,14 @@ class Transact:
                     # The function was interrupted, so a value may be half changed and impossible to encode.
                     with suppress(Exception):
                         writes = attempt.writes()
-                await self._hold.release(self._home)
+                await self._hold.release()
                 await self._confirm_lock()
                 self._remember(attempt, writes)
                 await self._queue(yields)
                 ahead = await self._prepare_again(reads)
         finally:
             self._queues.leave(self._ticket)
-            await self._hold.release(self._home)
+            await self._hold.release()
 
     async def _run_function(
         self, function: Callable[[Attempt], Awaitable[T]], attempt: Attempt
@@ -94,7 +94,7 @@ class Transact:
         self._attempts += 1
         self._ticket.running_since = self._io.now()
         try:
-            with Running(self._queues, attempt, can_wait=self._io.has_event_loop):
+            with Running(self._queues, attempt):
                 result = await function(attempt)
             reads.check()
         except Exception:
@@ -116,11 +116,9 @@ class Transact:
             self._fence.check()
             found = self._fence.added_to(found)
         try:
-            succeeded = await self._hold.commit(found, writes, self._home, attempt.reads.range_conditions())
+            succeeded = await self._hold.commit(found, writes, attempt.reads.range_conditions())
         except NotApplied as error:
-            if not self._home.is_left:
-                raise attempt.reads.explained(error) from None
-            return False
+            raise attempt.reads.explained(error) from None
         self._conflicts += not succeeded
         return succeeded
 
@@ -150,15 +148,13 @@ class Transact:
         """Reads the keys of the earlier attempts."""
         if self._io.now() >= self._deadline:
             raise self._gave_up()
-        if self._home.is_left:
-            self._home = self._core().home
         try:
             ahead = await self._read_ahead()
         except NotApplied as error:
             if waited_in_vain(error):
                 raise self._gave_up(has_waited=self._conflicts >= CONFLICTS_BEFORE_HOLD) from None
             # The function may need other keys this time, so only its own reads can fail it for good.
-            if self._home.is_left or (error.is_final and error.code != "UNSUPPORTED"):
+            if error.is_final and error.code != "UNSUPPORTED":
                 return None
             raise failed.explained(error) from None
         self._revisions.note(ahead.found)
@@ -172,8 +168,8 @@ class Transact:
             read = read - {self._fence.place}
             spans = [part for span in spans for part in span.without(*self._fence.place)]
         if self._conflicts < CONFLICTS_BEFORE_HOLD or not (read or spans):
-            return await self._core().call(calls.get(read).only_in(self._home), timeout)
-        return await self._hold.take(read, self._written | self._added, self._home, timeout, spans[-RANGES_MAX:])
+            return await self._core().call(calls.get(read), timeout)
+        return await self._hold.take(read, self._written | self._added, timeout, spans[-RANGES_MAX:])
 
     def _gave_up(self, *, has_waited: bool = False) -> NotApplied:
         changed = ""

@@ -30,8 +30,8 @@ _READS = ("[]", "get", "get_many", "contains", "count", "len", "is_empty")
 class Transaction:
     """The argument of the function of `Client.transact`. `tx[stock]` is the typed map `stock` as a `TransactionMap`.
 
-    Using it after the function has returned raises `RuntimeError`. So does writing a key through the typed map itself
-    after the function has read it.
+    Using it after the function has returned raises `RuntimeError`. So does a read or write of the client or of a
+    typed map itself while the function runs, except within `outside_transaction`.
     """
 
     def __init__(self, client: Client, attempt: Attempt) -> None:

@@ -13,8 +13,9 @@ from ._blocking import run
 from ._coding import Coding, K, V
 from ._keys import Bound
 from ._listing import Query
-from ._typed import query_of, ttl_ms
+from ._typed import query_of
 from ._typed_map import TypedMap
+from ._types import to_ttl_ms
 from ._updates import several
 from ._views import Items, Keys, Values
 
@@ -69,13 +70,13 @@ class View(Generic[K, V]):
         return value
 
     async def _setdefault(self, key: K, default: V, ttl: float | timedelta | None) -> Any:
-        milliseconds = ttl_ms(ttl)
+        milliseconds = to_ttl_ms(ttl)
         if not await self._contains(key):
             self._attempt.put(self._coding, key, default, milliseconds)
         return await self._get(key, MISSING)
 
     async def _expire(self, key: K, ttl: float | timedelta | None) -> bool:
-        milliseconds = ttl_ms(ttl)
+        milliseconds = to_ttl_ms(ttl)
         (slot,) = await self._attempt.load(self._coding, [key])
         if slot.exists:
             slot.ttl_ms = milliseconds
@@ -166,11 +167,11 @@ class TransactionMap(View[K, V]):
         If the transaction has read the key, it keeps its unknown fields, and without `ttl` also its expiry. Otherwise
         it is replaced.
         """
-        self._attempt.put(self._coding, key, value, ttl_ms(ttl))
+        self._attempt.put(self._coding, key, value, to_ttl_ms(ttl))
 
     def replace(self, key: K, value: V, *, ttl: float | timedelta | None = None) -> None:
         """Sets a key to exactly this value. Unlike `put`, it keeps no unknown fields and no expiry."""
-        self._attempt.put(self._coding, key, value, ttl_ms(ttl), replaces=True)
+        self._attempt.put(self._coding, key, value, to_ttl_ms(ttl), replaces=True)
 
     def move(self, key: K, target: TypedMap[L, Any], target_key: L) -> bool:
         """Moves a value, with its unknown fields and its expiry, and returns whether `key` existed.

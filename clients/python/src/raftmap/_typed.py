@@ -4,22 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable
 from datetime import timedelta
-from numbers import Real
 from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar
 
 from . import _calls as calls
 from . import _shared_updates, _transaction_calls
-from ._arguments import MISSING
+from ._arguments import MISSING, check_flag
 from ._calls import Call
-from ._clock import now
 from ._coding import Coding, K, Original, V
 from ._core import Core
-from ._errors import NotApplied, OutcomeUnknown
-from ._functions import check_function, check_not_nested, check_result, warn_if_escaping
+from ._errors import NotApplied
+from ._functions import check_function, check_not_escaping, check_not_nested, check_result
 from ._keys import Bound
 from ._listing import Query, Span
 from ._loops import Loop
 from ._reads import explained
+from ._transact import Transact
 from ._types import absent, extend, get, put, to_ttl_ms
 from ._updates import Update, several
 
@@ -43,8 +42,6 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 
-#: How many keys of a range one request deletes. A server may have a lower limit than the default.
-_KEYS_PER_DELETE = 100
 #: As keywords of `update(mapping)`, these would be stored as keys.
 _OPTIONS = ("timeout", "default")
 #: No map has the empty key, so a program can look for one, such as a missing cookie, without an error.
@@ -60,19 +57,19 @@ class TypedCalls(Generic[K, V]):
 
     def get(self, stored: bytes) -> Coroutine[Any, Any, bytes | None]:
         """The caller decodes the value, which saves the most frequent call a coroutine."""
-        warn_if_escaping(self._core, "get")
+        check_not_escaping(self._core, "get")
         return self._reader().call(calls.get_value(stored) if stored else _NO_VALUE, None)
 
     async def get_many(self, keys: Iterable[K], default: T) -> list[V | T]:
         stored = [self._coding.key(key) for key in several(keys)]
-        warn_if_escaping(self._core, "get_many")
+        check_not_escaping(self._core, "get_many")
         entries = await self._reader().call(calls.get_many({key for key in stored if key}, False, 0), None)
         found = {entry.key: entry for entry in entries if entry}
         return [self._coding.read(found[key]) if key in found else default for key in stored]
 
     async def ttl(self, key: K) -> float | None:
         place = self._coding.name, self._coding.key(key)
-        warn_if_escaping(self._core, "before")
+        check_not_escaping(self._core, "before")
         try:
             read = await self._core().call(_transaction_calls.get([place] if place[1] else []), None)
         except NotApplied as error:
@@ -86,7 +83,7 @@ class TypedCalls(Generic[K, V]):
 
     async def put(self, key: K, value: V, ttl: float | timedelta | None) -> None:
         stored = self._coding.key(key)
-        await self._write("put", [stored], calls.put_many([(stored, self._coding.value(key, value))], _ttl(ttl)))
+        await self._write("put", [stored], calls.put_many([(stored, self._coding.value(key, value))], ttl))
 
     async def delete(self, key: K) -> bool:
         stored = self._coding.key(key)
@@ -94,8 +91,8 @@ class TypedCalls(Generic[K, V]):
 
     async def pop(self, key: K, default: T) -> V | T:
         stored = self._coding.key(key)
-        if stored and (entry := await self._write("pop", [stored], calls.pop(stored))):
-            return self._coding.read_value(stored, entry.value, is_removed=True)
+        if stored and (value := await Update(self._core, self._coding).pop(stored)) is not MISSING:
+            return value
         if default is MISSING:
             raise KeyError(key)
         return default
@@ -105,8 +102,8 @@ class TypedCalls(Generic[K, V]):
 
     async def setdefault(self, key: K, default: V, ttl: float | timedelta | None) -> V:
         stored = self._coding.key(key)
-        insert = put(stored, self._coding.value(key, default), ttl=_ttl(ttl))
-        warn_if_escaping(self._core, "setdefault")
+        insert = put(stored, self._coding.value(key, default), ttl=ttl)
+        check_not_escaping(self._core, "setdefault")
         # A read is cheaper than a transaction, and usually the key exists.
         entry = await self._core().call(calls.get(stored, False, 0), None)
         if not entry:
@@ -116,15 +113,15 @@ class TypedCalls(Generic[K, V]):
 
     async def expire(self, key: K, ttl: float | timedelta | None) -> bool:
         stored = self._coding.key(key)
-        call = calls.transact([], [extend(stored, ttl=_ttl(ttl))])
+        call = calls.transact([], [extend(stored, ttl=ttl)])
         return bool(stored) and (await self._write("expire", [stored], call)).results[0].entry is not None
 
     async def clear(self) -> None:
-        warn_if_escaping(self._core, "delete_range")
+        check_not_escaping(self._core, "delete_range")
         await self._core().call(calls.CLEAR, None)
 
     async def is_empty(self) -> bool:
-        warn_if_escaping(self._core, "count(limit=1)")
+        check_not_escaping(self._core, "count(limit=1)")
         return await self._reader().call(calls.FIRST_KEY, None) is None
 
     def watched(self, start: Bound[K], end: Bound[K], prefix: Bound[K]) -> tuple[bytes, bytes]:
@@ -142,7 +139,7 @@ class TypedCalls(Generic[K, V]):
     ) -> int:
         if not (query := query_of(self._coding, start=start, end=end, after=after, prefix=prefix, limit=limit)):
             return 0
-        warn_if_escaping(self._core, "count")
+        check_not_escaping(self._core, "count")
         if query.limit is None:
             return await self._reader().count(query.span.start, query.span.end)
         loop, keys = _loop(self._reader, query, keys_only=True), 0
@@ -161,28 +158,12 @@ class TypedCalls(Generic[K, V]):
         query = query_of(self._coding, start=start, end=end, after=after, prefix=prefix, reverse=reverse, limit=limit)
         if not query:
             return 0
-        loop = _loop(self._core, query, keys_only=True)
-        warn_if_escaping(self._core, "delete_range")
-        deleted, home = 0, self._core().home
-        try:
-            while (page := await loop.next()) is not None:
-                for at in range(0, len(page), _KEYS_PER_DELETE):
-                    keys = [entry.key for entry in page[at : at + _KEYS_PER_DELETE]]
-                    deleted += await self._write("delete_range", keys, calls.delete_many(keys).only_in(home))
-                    if now() >= loop.report_at:
-                        await loop.report()
-        except NotApplied as error:
-            if not deleted:
-                raise
-            reason = f"only {deleted} keys of the range were deleted: {error.reason}"
-            raise OutcomeUnknown(reason, code=error.code, server=error.server, is_final=error.is_final) from error
-        finally:
-            loop.close()
-        return deleted
+        check_not_escaping(self._core, "delete_range")
+        return await Transact(self._core, None).run(lambda attempt: attempt.delete_range(self._coding, query))
 
     def loop(self, *, resume: bool = False, keys_only: bool = False, **options: Any) -> Loop | None:
         """`None` if no key can be in the range."""
-        _check_bool("resume", resume)
+        check_flag("resume", resume)
         query = query_of(self._coding, **options)
         return query and _loop(self._reader, query, keys_only=keys_only, resume=resume)
 
@@ -190,7 +171,7 @@ class TypedCalls(Generic[K, V]):
         """Both forms of `update`."""
         if function is MISSING:
             return await self._put_all(first, keywords)
-        default, milliseconds = keywords.pop("default", MISSING), ttl_ms(keywords.pop("ttl", None))
+        default, milliseconds = keywords.pop("default", MISSING), to_ttl_ms(keywords.pop("ttl", None))
         if keywords:
             raise TypeError(f"update(key, function) has no argument {min(keywords)!r}")
         check_function(function)
@@ -217,7 +198,7 @@ class TypedCalls(Generic[K, V]):
     async def transact(
         self, keys: Iterable[K], function: Callable[[dict[K, V]], T], ttl: float | timedelta | None
     ) -> T:
-        return await Update(self._core, self._coding).transact(keys, function, ttl_ms(ttl))
+        return await Update(self._core, self._coding).transact(keys, function, to_ttl_ms(ttl))
 
     async def _put_all(self, entries: Any, keywords: dict[str, Any]) -> None:
         if isinstance(entries, (str, bytes, int)):
@@ -225,7 +206,7 @@ class TypedCalls(Generic[K, V]):
         for name in (*_OPTIONS, "ttl") if entries is MISSING else _OPTIONS:
             if name in keywords:
                 raise TypeError(f"update(mapping) has no argument {name!r}; to set such a key, put it in the mapping")
-        ttl = _ttl(keywords.pop("ttl", None))
+        ttl = keywords.pop("ttl", None)
         if entries is MISSING:
             entries = ()
         if hasattr(entries, "items"):
@@ -239,7 +220,7 @@ class TypedCalls(Generic[K, V]):
     async def _write(self, instead: str, keys: Iterable[bytes], call: Call[T]) -> T:
         core = self._core()
         check_not_nested(core.key_queues, self._coding, keys)
-        warn_if_escaping(self._core, instead)
+        check_not_escaping(self._core, instead)
         return await core.call(call, None)
 
 
@@ -257,7 +238,7 @@ def query_of(
     """`None` if no key can be in the range."""
     if unknown:
         raise TypeError(f"this range has no option {min(unknown)!r}")
-    _check_bool("reverse", reverse)
+    check_flag("reverse", reverse)
     if limit is not None and natural("limit", limit) >= 2**32:
         limit = None
     bounds = coding.keys.bounds(start, end, after, prefix)
@@ -269,29 +250,9 @@ def _loop(core: Callable[[], Core], query: Query, *, keys_only: bool, resume: bo
     return Loop(core, request, resume=resume)
 
 
-def _check_bool(name: str, flag: object) -> None:
-    if not isinstance(flag, bool):
-        raise TypeError(f"`{name}` must be True or False, not {type(flag).__name__}")
-
-
 def natural(name: str, number: int) -> int:
     if not isinstance(number, int) or isinstance(number, bool):
         raise TypeError(f"`{name}` must be an int, not {type(number).__name__}")
     if number < 0:
         raise ValueError(f"`{name}` must not be negative: {number}")
     return number
-
-
-def seconds(name: str, value: T) -> T:
-    if isinstance(value, bool) or not (value is None or isinstance(value, Real)):
-        raise TypeError(f"`{name}` must be a number of seconds, not {type(value).__name__}")
-    return value
-
-
-def ttl_ms(ttl: float | timedelta | None) -> int:
-    """0 without a `ttl`."""
-    return to_ttl_ms(_ttl(ttl))
-
-
-def _ttl(ttl: float | timedelta | None) -> float | timedelta | None:
-    return ttl if isinstance(ttl, timedelta) else seconds("ttl", ttl)

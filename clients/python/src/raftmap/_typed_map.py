@@ -32,7 +32,7 @@ class TypedMap(MutableMapping[K, V]):
     It is a `MutableMapping`, with `m[key]`, `m[key] = value`, `del m[key]`, `in`, `for`, `reversed`, `len` and `bool`.
     `m[key] = value` removes an expiry. `len` lets the server count all keys, whereas `bool` reads only one.
 
-    Each call but `delete_range` is atomic, and has the client's timeout. Values are copies: to change one, use
+    Each call is atomic, and has the client's timeout. Values are copies: to change one, use
     `update`. Writing a key or value of another type raises `TypeError` or `ValueError`, and sends nothing. Reading one
     raises `DecodeError`. No map has the empty key: reading it finds nothing, and setting it raises `NotApplied`.
     """
@@ -126,13 +126,17 @@ class TypedMap(MutableMapping[K, V]):
     @overload
     def pop(self, key: K, /, default: V | T) -> V | T: ...
     def pop(self, key: K, /, default: Any = MISSING) -> Any:
-        """Deletes a key, and returns its value. If it does not exist, returns `default` or else raises `KeyError`."""
+        """Deletes a key, and returns its value. If it does not exist, returns `default` or else raises `KeyError`.
+
+        After a `DecodeError`, the key is still there.
+        """
         return run(self._calls.pop(key, default))
 
     def popitem(self) -> tuple[K, V]:
         """Removes the first key, and returns it with its value. No other caller gets the same entry.
 
-        If the map is empty, it raises `KeyError`.
+        If the map is empty, it raises `KeyError`. After a `DecodeError`, the entry is still the first one. To drop it,
+        call `client.map(error.map).delete(error.key)`.
         """
         return run(self._calls.popitem())
 
@@ -221,9 +225,10 @@ class TypedMap(MutableMapping[K, V]):
         reverse: bool = False,
         limit: int | None = None,
     ) -> int:
-        """Deletes the keys that a range has when the call begins, and returns how many it has deleted.
+        """Deletes the keys of a range in one atomic step, and returns their number.
 
-        This takes several steps, so it is not atomic. After `OutcomeUnknown`, some of the keys can be gone.
+        They must fit one request, by default 10,000 keys. Otherwise the call raises `NotApplied`, and deletes nothing.
+        To delete a larger range in steps, pass a `limit`, and repeat the call until it returns 0.
         """
         return run(self._calls.delete_range(start, end, after, prefix, reverse, limit))
 
@@ -265,7 +270,7 @@ class TypedMap(MutableMapping[K, V]):
 
         If another client changes one of the keys meanwhile, the function runs again. If conflicts or the function last
         for the client's timeout, the call raises `NotApplied`. The function must not be `async` or a generator. If it
-        writes one of its keys through the map, that raises `RuntimeError`.
+        reads or writes through the map or its client, that raises `RuntimeError`.
 
         Calls of one client queue for each key. This call counts as writing all its keys, so use the client's `transact`
         if many calls only read a key.

@@ -7,7 +7,6 @@ from typing import Any
 
 from ._coding import Coding, K, V
 from ._mirror import AsyncMirror, Mirror, Mirrored
-from ._typed import seconds
 
 
 class TypedMirrored(Mapping[K, V]):
@@ -40,7 +39,7 @@ class TypedMirrored(Mapping[K, V]):
         return (self._coding.read_key(entry.key) for entry in self._mirror.entries())
 
     def __len__(self) -> int:
-        return self._mirror._count()
+        return len(self._mirror._unexpired())
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self._coding.name!r}>"
@@ -87,9 +86,9 @@ class TypedMirror(TypedMirrored[K, V]):
         It returns `None` after `timeout` seconds, or once the mirror is closed.
 
         Raises:
-            NotApplied: If no server responds. The mirror keeps what it has, and continues when one does.
+            NotApplied: If no server responds, or the servers refuse the mirror. It keeps trying.
         """
-        return self._mirror.changed(timeout=seconds("timeout", timeout))
+        return self._mirror.changed(timeout=timeout)
 
     def close(self) -> None:
         """Stops updating the copy."""
@@ -113,9 +112,9 @@ class AsyncTypedMirror(TypedMirrored[K, V]):
         It returns `None` after `timeout` seconds, or once the mirror is closed.
 
         Raises:
-            NotApplied: If no server responds. The mirror keeps what it has, and continues when one does.
+            NotApplied: If no server responds, or the servers refuse the mirror. It keeps trying.
         """
-        return await self._mirror.changed(timeout=seconds("timeout", timeout))
+        return await self._mirror.changed(timeout=timeout)
 
     async def close(self) -> None:
         """Stops updating the copy."""

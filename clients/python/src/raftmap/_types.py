@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import math
-import operator
 from dataclasses import dataclass, field
 from datetime import timedelta
 from enum import IntEnum
@@ -240,9 +239,8 @@ def add(key: str | bytes, amount: int) -> Operation:
 
     The result's entry has the sum. If the value is no number, the transaction fails and changes nothing.
     """
-    number = operator.index(amount)
     check_integer("amount", amount)
-    return Operation("add", to_bytes(key), amount=number)
+    return Operation("add", to_bytes(key), amount=int(amount))
 
 
 def to_bytes(text: str | bytes) -> bytes:

@@ -6,14 +6,16 @@ from collections.abc import Callable, Iterable
 from typing import Generic, TypeVar
 
 from . import _calls as calls
+from ._arguments import MISSING
 from ._coding import Coding, K, V
-from ._core import Core
+from ._core import Core, pinned
 from ._errors import NotApplied
-from ._functions import Running, check_function, check_not_nested, check_result, is_late, is_nested, warn_if_escaping
+from ._functions import Running, check_function, check_not_escaping, check_not_nested, check_result, is_late, is_nested
 from ._key_queues import Ticket
 from ._named_values import NamedValues
 from ._rewrite import Rewrite, noting_outages
-from ._transaction_calls import Found, Place, Write
+from ._transaction_calls import DELETE, Found, Place, Write
+from ._types import Entry
 
 T = TypeVar("T")
 
@@ -25,7 +27,7 @@ class Update(Generic[K, V]):
     """One call. `core` returns the current one, or raises `ClientClosed`."""
 
     def __init__(self, core: Callable[[], Core], coding: Coding[K, V]) -> None:
-        self._core, self._coding = core, coding
+        self._core, self._coding = pinned(core), coding
         first = core()
         self._io, self._queues, self._timeout = first.io, first.key_queues, first.timeout
         self._ticket = Ticket()
@@ -34,7 +36,7 @@ class Update(Generic[K, V]):
         named = {self._coding.key(key): key for key in several(keys)}
         check_function(function)
         check_not_nested(self._queues, self._coding, named)
-        warn_if_escaping(self._core, "transact")
+        check_not_escaping(self._core, "transact")
         rewrite = Rewrite(self._core, self._coding, named)
         try:
             timeout = await self._queue_for(named)
@@ -53,21 +55,49 @@ class Update(Generic[K, V]):
             self._queues.leave(self._ticket)
             await rewrite.end()
 
+    async def pop(self, key: bytes) -> V:
+        """`MISSING` if the key does not exist."""
+        check_not_nested(self._queues, self._coding, [key])
+        check_not_escaping(self._core, "pop")
+        try:
+            timeout = await self._queue_for([key])
+            return await self._remove(key, None, timeout, self._io.now() + self._timeout)
+        finally:
+            self._queues.leave(self._ticket)
+
     async def pop_first(self) -> tuple[K, V]:
-        warn_if_escaping(self._core, "pop")
+        check_not_escaping(self._core, "pop")
         try:
             timeout = await self._queue_for([_FIRST_KEY])
-            began = self._io.now()
-            while first := await noting_outages(self._queues, self._core().call(calls.FIRST_KEY, timeout)):
+            deadline = self._io.now() + self._timeout
+            while first := await noting_outages(self._queues, self._core().call(calls.FIRST_ENTRY, timeout)):
                 key = self._coding.read_key(first.key)
                 check_not_nested(self._queues, self._coding, [first.key])
-                if entry := await noting_outages(self._queues, self._core().call(calls.pop(first.key), None)):
-                    return key, self._coding.read_value(entry.key, entry.value, is_removed=True)
-                if self._io.now() >= began + self._timeout:
+                if (value := await self._remove(first.key, first, timeout, deadline)) is not MISSING:
+                    return key, value
+                if self._io.now() >= deadline:
                     raise NotApplied(f"others kept removing the first key of the map {self._coding.name!r}")
             raise KeyError(f"the map {self._coding.name!r} is empty")
         finally:
             self._queues.leave(self._ticket)
+
+    async def _remove(self, key: bytes, known: Entry | None, timeout: float, deadline: float) -> V:
+        """Deletes only a value that it has decoded, and returns that; `MISSING` if the key does not exist."""
+        place, rewrite = (self._coding.name, key), Rewrite(self._core, self._coding, [key])
+        if known:
+            rewrite.start_with({place: known})
+        try:
+            while entry := (await rewrite.read(timeout))[place]:
+                if rewrite.conflicts.count and self._io.now() >= deadline:
+                    raise rewrite.gave_up()
+                value = self._coding.read(entry)
+                if await rewrite.commit({place: DELETE}):
+                    return value
+                timeout = rewrite.hold.time_for_read(deadline)
+        finally:
+            await rewrite.end()
+        missing: V = MISSING
+        return missing
 
     async def _queue_for(self, keys: Iterable[bytes]) -> float:
         """Returns the timeout of the first request."""

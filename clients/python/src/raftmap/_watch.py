@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import suppress
 from types import TracebackType
 from typing import TypeVar
 
@@ -11,7 +12,7 @@ from ._blocking import run
 from ._calls import Call, Message
 from ._clock import uptime
 from ._core import Core
-from ._errors import ClientClosed, NotApplied
+from ._errors import ClientClosed
 from ._exchange import Interrupted
 from ._home import Home
 from ._messages import encode
@@ -37,7 +38,7 @@ class Watching:
         self._core, self._request, self._timeout = core, request, timeout
         self._resume, self._poll = Resume(after), Poll()
         self._confirmed = uptime()
-        #: The cluster in which the position is valid.
+        #: The cluster in which the position is valid. A test's fixture can redirect the client.
         self._home: Home | None = None
 
     @property
@@ -76,29 +77,27 @@ class Watching:
 
     async def _next(self) -> Changes | None:
         """The next changes; `None` once the watch or the client is closed."""
+        while changes := await self._next_page(WAIT):
+            if changes.changes or changes.reset:
+                break
+        return changes
+
+    async def _next_page(self, wait: float) -> Changes | None:
+        """The same, but it also returns a server's confirmation that nothing has changed for `wait` seconds."""
         while not self._poll.has_ended:
             try:
                 core = self._core()
             except ClientClosed:
                 break
-            if self._home and self._home.is_left:
+            if self._home not in (None, core.home):
                 self._resume.start_over()
-                self._home = None
-            home = self._home = self._home or core.home
-            request = {**self._request, **self._resume.place(), "waitMs": int(WAIT * 1000)}
-            call = Call("Map/WatchPage", encode(request), self._resume.take, any_server=True, home=home)
-            try:
-                changes = await core.poll(call, self._poll, WAIT, self._timeout)
-            except Interrupted:
-                break
-            except NotApplied:
-                if home.is_left:
-                    continue
-                raise
-            if changes:
-                self._confirmed = uptime()
-            if changes and (changes.changes or changes.reset):
-                return changes
+            self._home = core.home
+            request = {**self._request, **self._resume.place(), "waitMs": int(wait * 1000)}
+            call = Call("Map/WatchPage", encode(request), self._resume.take, any_server=True)
+            with suppress(Interrupted):
+                if changes := await core.poll(call, self._poll, wait, self._timeout):
+                    self._confirmed = uptime()
+                    return changes
         return None
 
 

@@ -16,6 +16,7 @@ from typing import TypeVar
 from ._client import Client
 from ._isolation import Isolation
 from ._server_process import ServerProcess
+from ._settings import endpoints_outside_tests
 
 __all__ = ["TemporaryServer"]
 
@@ -27,7 +28,10 @@ class TemporaryServer:
     """A real, empty server on free ports of this machine, without TLS or password.
 
     It stops and deletes its data at `stop()`, at the end of a `with` block, or when this process exits or is killed.
-    Until then, clients of this process that may lead to a real cluster raise `NotApplied`.
+    Until then, clients that may lead to a real cluster raise `NotApplied`: those of this process, and those of the
+    workers, interpreters and Python programs that it starts meanwhile. For these, it sets the variable
+    `_RAFTMAP_TEST_SERVERS`, and `multiprocessing` spawns its workers instead of asking a fork server. What it starts
+    meanwhile stays isolated afterwards, threads too. Worker processes that were running before are not covered.
     """
 
     def __init__(self) -> None:
@@ -40,7 +44,7 @@ class TemporaryServer:
         """
         self._process = ServerProcess()
         addresses = self._process.start()
-        self._isolation = Isolation(addresses.endpoint)
+        self._isolation = Isolation.begin(addresses.endpoint, endpoints_outside_tests())
         self.endpoint: str = addresses.endpoint
         """`host:port` for `Client` and `AsyncClient`."""
         self.redis_url: str = f"redis://{addresses.redis}"
