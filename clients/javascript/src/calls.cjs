@@ -20,8 +20,6 @@ class Calls {
   #owner;
   #scope = new Scope();
   #isAtOnce = false;
-  /** @type {import("./home.cjs").Home | undefined} */
-  #pin;
   /** The JSON of a get up to its key. @type {string | undefined} */
   #getPrefix;
 
@@ -45,7 +43,6 @@ class Calls {
   inMap(name) {
     const calls = this.ofMap(name);
     calls.#scope = this.#scope;
-    calls.#pin = this.#pin;
     return calls;
   }
 
@@ -56,16 +53,9 @@ class Calls {
     return calls;
   }
 
-  /** The same calls, but they fail once another cluster has replaced the current one, whose revisions they name. @returns {Calls} */
-  get pinned() {
-    const calls = this.inMap(this.#map);
-    calls.#pin = this.home;
-    return calls;
-  }
-
   /** The cluster that these calls go to. */
   get home() {
-    return this.#pin ?? this.#runner.network.home;
+    return this.#runner.network.home;
   }
 
   /** Calls on behalf of several clients that share the connections, which do not end with any one of them. @returns {Calls} */
@@ -113,7 +103,6 @@ class Calls {
    * @param {(call: import("./runner.cjs").Call) => Promise<T>} attempt
    */
   #run(options, kind, attempt) {
-    if (this.#pin) kind = { ...kind, home: this.#pin };
     return this.#runner.run(this.#scope, options, this.#isAtOnce ? { ...kind, isAtOnce: true } : kind, attempt);
   }
 
@@ -230,7 +219,7 @@ class Calls {
 
   /** @param {Message} message @param {CallOptions} options */
   allPages(message, options) {
-    return new Ranges(this.#runner, this.#scope).all(this.#addressed(message), options, { home: this.#pin, isAtOnce: this.#isAtOnce });
+    return new Ranges(this.#runner, this.#scope).all(this.#addressed(message), options, { isAtOnce: this.#isAtOnce });
   }
 
   /** Counts the keys of a range. @param {import("./client.cjs").ReadOptions} options @param {import("./data.cjs").Range} [range] */
@@ -240,19 +229,17 @@ class Calls {
 
   /**
    * Reads pages of a watch, at one server as long as that works.
-   * @returns {(message: Message, options: CallOptions) => Promise<{ page: any, isSlow: boolean, isReplaced?: boolean }>}
+   * @returns {(message: Message, options: CallOptions) => Promise<{ page: any, isSlow: boolean }>}
    *   `isSlow`: there is no page, but the server is there: it takes longer.
-   *   `isReplaced`: there is no page, because the position belongs to a cluster that was replaced.
    */
   watcher() {
     const runner = this.#runner;
     /** @type {import("./connection.cjs").Connection | undefined} */
     let connection;
-    let { home } = this;
     return async (message, options) => {
       let isSlow = false;
       try {
-        const page = await this.#run(options, { isWrite: false, bytes: 0, waitMs: message.waitMs, home }, async (call) => {
+        const page = await this.#run(options, { isWrite: false, bytes: 0, waitMs: message.waitMs }, async (call) => {
           isSlow = false;
           // It is closed if the caller took long for the page before.
           const asked = connection = connection?.isOpen ? connection : await runner.network.pick(true, call.limit);
@@ -269,10 +256,6 @@ class Calls {
         });
         return { page, isSlow: false };
       } catch (error) {
-        if (home.isLeft) {
-          home = this.home;
-          return { page: undefined, isSlow: false, isReplaced: true };
-        }
         if (isSlow && !this.isClosed && !options.signal?.aborted) return { page: undefined, isSlow };
         throw error;
       }

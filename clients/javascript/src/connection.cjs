@@ -133,8 +133,7 @@ class Connection {
     const response = await this.call("Cluster/Members", "{}", timeoutMs, undefined, (headers) => (identity = `${headers[HEADER] ?? ABSENT}`));
     const { clusterId: name = "", members = [] } = response;
     const addresses = members.flatMap(({ clientAddress }) => normalize(clientAddress) ?? []);
-    const hasLeader = members.some(({ leader }) => leader);
-    return { response, seen: { server: this.server, mark: { identity, name }, hasLeader, members: addresses } };
+    return { response, seen: { server: this.server, mark: { identity, name }, members: addresses } };
   }
 
   /**

@@ -2,8 +2,6 @@
 
 "use strict";
 
-const { Failed } = require("./attempts.cjs");
-
 // In a request: the cluster that it is meant for. In the response to `Members`: the server's cluster.
 const HEADER = "raftmap-cluster";
 
@@ -20,7 +18,7 @@ const UNKNOWN = "unknown"; // the server cannot tell yet
  */
 /**
  * What one server has responded to `Members`.
- * @typedef {{ server: string, mark: Mark, hasLeader: boolean, members: string[] }} Sighting
+ * @typedef {{ server: string, mark: Mark, members: string[] }} Sighting
  */
 /**
  * Whether a server belongs to the client's cluster. One that is `unsure` gets requests, since it checks them itself, but the client
@@ -28,28 +26,19 @@ const UNKNOWN = "unknown"; // the server cannot tell yet
  * @typedef {"own" | "unsure" | "foreign"} Verdict
  */
 
-/** @param {Mark} one @returns {(other: Mark) => boolean} */
-const equalTo = (one) => (other) => one.identity === other.identity && one.name === other.name;
-
-/** Connections, watches and locks belong to one home, and do not outlast it. */
+/** A client never changes its cluster: another one lacks its data, and would repeat its revisions and fencing tokens. */
 class Home {
   #given;
-  #mark;
+  /** The first given address that responds decides. @type {Mark} */
+  #mark = { identity: UNKNOWN, name: "" };
   /** Addresses that have led to the cluster, and given ones that it lists as members. @type {Set<string>} */
   #familiar = new Set();
-  /** Clusters that ran at the same time as this one, so they have not replaced it. @type {Mark[]} */
-  #neighbors = [];
-  /** @type {Set<() => void>} */
-  #listeners = new Set();
   /** The highest revision that this cluster has acknowledged a write with. */
   #written = 0n;
-  /** Whether the client has moved to another cluster. */
-  isLeft = false;
 
-  /** @param {string[]} given @param {Mark} [mark] Without it, the first given address that responds decides. */
-  constructor(given, mark = { identity: UNKNOWN, name: "" }) {
+  /** @param {string[]} given */
+  constructor(given) {
     this.#given = new Set(given);
-    this.#mark = mark;
   }
 
   /** Whether it is known which cluster this is. */
@@ -84,53 +73,16 @@ class Home {
     return verdict;
   }
 
-  /** Whether the server's cluster may have replaced the client's. @param {Sighting} seen */
-  isCandidate(seen) {
-    return this.#given.has(seen.server) && seen.mark.identity !== UNKNOWN && this.#verdict(seen) === "foreign";
-  }
-
-  /** The cluster that has replaced the client's, if any. @param {Sighting[]} round the responses of all servers that gave one */
-  successor(round) {
-    const own = round.filter((seen) => this.#verdict(seen) === "own");
-    const others = round.filter((seen) => this.isCandidate(seen));
-    const marks = others.map(({ mark }) => mark);
-    // With most of its members, a cluster without a leader is only in an election.
-    const responding = own.filter(({ server, members }) => members.includes(server)).length;
-    if (2 * responding > Math.max(0, ...own.map(({ members }) => members.length)) || own.some(({ hasLeader }) => hasLeader)) {
-      this.#neighbors = marks;
-      return undefined;
-    }
-    // A recovered cluster can have fewer servers.
-    const heir = others.find(({ server, mark }) => own.length === 0 && this.#familiar.has(server) && !this.#neighbors.some(equalTo(mark)));
-    return marks.find((mark) => 2 * marks.filter(equalTo(mark)).length > this.#given.size) ?? heir?.mark;
-  }
-
-  /** Calls `listener` when the client moves to another cluster. Returns what takes that back. @param {() => void} listener */
-  onLeft(listener) {
-    this.#listeners.add(listener);
-    return () => void this.#listeners.delete(listener);
-  }
-
   /** @param {{ revision?: string }} response to a write */
   recordWrite({ revision = "0" }) {
     const written = BigInt(revision);
     if (written > this.#written) this.#written = written;
   }
 
-  /** The JSON of one attempt. The next one may go to another cluster, with lower revisions. @param {{ minRevision?: string }} message */
+  /** The JSON of one attempt. @param {{ minRevision?: string }} message */
   encode(message) {
     const isRaised = SEES_OWN_WRITES in message && this.#written > BigInt(message.minRevision ?? 0);
     return JSON.stringify(isRaised ? { ...message, minRevision: `${this.#written}` } : message);
-  }
-
-  /** Ends a call that names revisions of this cluster, if the client has left it. */
-  check() {
-    if (this.isLeft) throw new Failed("the cluster was replaced by a new or restored one meanwhile", { next: "end" });
-  }
-
-  leave() {
-    this.isLeft = true;
-    for (const listener of this.#listeners) listener();
   }
 }
 

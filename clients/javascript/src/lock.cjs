@@ -10,7 +10,7 @@ const { Failed } = require("./attempts.cjs");
 const { atUptime, uptimeMs } = require("./clock.cjs");
 const { CALL_OPTIONS, absent, check, del, extend, hasRevision, put } = require("./data.cjs");
 const { NotApplied, NotFree } = require("./errors.cjs");
-const { dataJson, number, withJson } = require("./json.cjs");
+const { dataJson, number } = require("./json.cjs");
 const { warnInTransactions } = require("./outside.cjs");
 const { run, runWhenTrue } = require("./transaction.cjs");
 const { placeOf, refuseNested } = require("./typed/draft.cjs");
@@ -48,22 +48,8 @@ const name = (key) => JSON.stringify(typeof key === "string" ? key : Buffer.from
  * @param {Data} key
  * @param {LockOptions} options
  */
-async function take(calls, key, options) {
-  for (const began = uptimeMs(); ; ) {
-    // A restored cluster may have the key with the same token, although the lock has had other holders since.
-    const { pinned } = calls;
-    try {
-      return await takeInOneCluster(pinned, key, began, options);
-    } catch (error) {
-      // Whatever the old cluster did with the request, this program has no lock in the new one.
-      if (!pinned.home.isLeft) throw error;
-    }
-  }
-}
-
-/** @param {Requests} calls @param {Data} key @param {number} began @param {LockOptions} options */
-async function takeInOneCluster(calls, key, began, { ttlMs = TTL, value = randomBytes(8).toString("hex"), waitMs = Infinity, ...options }) {
-  const until = began + waitMs;
+async function take(calls, key, { ttlMs = TTL, value = randomBytes(8).toString("hex"), waitMs = Infinity, ...options }) {
+  const until = uptimeMs() + waitMs;
   // Most locks are free: nobody has to wait then.
   for (let leftMs = 0; ; leftMs = Math.max(0, until - uptimeMs())) {
     const sentAt = uptimeMs();
@@ -101,12 +87,7 @@ function notFree(key, waitMs) {
  */
 async function runHeld(calls, { key, token }, then, options = {}) {
   check(options, CALL_OPTIONS);
-  try {
-    return await run(calls, { conditions: [hasRevision(key, token)], then, otherwise: [] }, options);
-  } catch (error) {
-    if (!(error instanceof NotApplied && calls.home.isLeft)) throw error;
-    return withJson({ succeeded: false, revision: 0n, entries: [], results: [] });
-  }
+  return await run(calls, { conditions: [hasRevision(key, token)], then, otherwise: [] }, options);
 }
 
 /**
@@ -139,7 +120,6 @@ class Lock {
   #isOver = false;
   #stopRenewing = () => {};
   #stopLosing = () => {};
-  #ignoreHome;
   /** Ends the transactions under this lock. */
   #tenure = new Limit(Infinity, "end");
 
@@ -152,7 +132,6 @@ class Lock {
   constructor(calls, held, renewedAt) {
     this.#calls = calls.atOnce;
     this.#held = held;
-    this.#ignoreHome = calls.home.onLeft(() => this.#lose());
     this.#keep(renewedAt);
   }
 
@@ -282,7 +261,6 @@ class Lock {
     this.#tenure.stop(new Failed(`the lock ${name(this.key)} ${reason}`, { next: "end" }));
     this.#isOver = true;
     this.#lostAt = Infinity;
-    this.#ignoreHome();
     this.#stopRenewing();
     this.#stopLosing();
   }

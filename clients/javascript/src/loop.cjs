@@ -17,13 +17,12 @@ const PROGRESS_EVERY = 5000;
 const YIELD_EVERY = 100;
 
 /** @typedef {import("./data.cjs").EntryMessage} EntryMessage */
-/** @typedef {import("./home.cjs").Home} Home */
 /** @typedef {import("./ranges.cjs").Opened} Opened */
 /** @typedef {{ start?: string, end?: string, limit?: number, reverse?: boolean, keysOnly?: boolean, minRevision?: string }} ScanMessage */
 /** @typedef {{ revision?: string, entries?: EntryMessage[], done?: boolean }} Page */
 /**
  * @typedef {object} Requests
- * @property {(scan: ScanMessage, home?: Home) => Promise<Opened>} open
+ * @property {(scan: ScanMessage) => Promise<Opened>} open
  * @property {(stream: Opened["stream"]) => Promise<Page>} next
  * @property {(loop: Loop, limit: Limit) => () => void} enter Counts the loop as open, and lets the signal and `close` stop the limit. Returns
  *   what takes that back.
@@ -58,7 +57,7 @@ class Loop {
   async nextPage() {
     if (this.#isDone) return undefined;
     const opened = this.#opened;
-    const page = opened ? await this.#continue(opened).catch((error) => this.#resume(error, opened.home)) : await this.#open();
+    const page = opened ? await this.#continue(opened).catch((error) => this.#resume(error)) : await this.#open();
     const { entries = [], done = false, revision } = page;
     if (entries.length > 0) this.#advance(entries, revision);
     if (done || this.#isDone) this.close();
@@ -100,9 +99,9 @@ class Loop {
     this.#yieldedAt = performance.now();
   }
 
-  /** @param {Home} [home] @returns {Promise<Page>} */
-  async #open(home) {
-    this.#opened = await this.#requests.open(this.#scan, home);
+  /** @returns {Promise<Page>} */
+  async #open() {
+    this.#opened = await this.#requests.open(this.#scan);
     this.#requested = [];
     this.#requestedAt = performance.now();
     const limit = new Limit(Infinity, "stop");
@@ -128,11 +127,11 @@ class Loop {
     }
   }
 
-  /** @param {unknown} error @param {Home} home the cluster that the revision belongs to */
-  async #resume(error, home) {
+  /** @param {unknown} error */
+  async #resume(error) {
     this.#free();
     if (!(error instanceof NotApplied) || error.isFinal || this.#stopped) throw error;
-    if (this.#resumes) return await this.#open(home);
+    if (this.#resumes) return await this.#open();
     error.message += "; to continue at a later revision, pass the option resume: true";
     throw error;
   }

@@ -7,7 +7,7 @@ const process = require("node:process");
 const { clearTimeout, setTimeout } = require("node:timers");
 const { Failed } = require("./attempts.cjs");
 const { Connection } = require("./connection.cjs");
-const { Home } = require("./home.cjs");
+const { HEADER, Home } = require("./home.cjs");
 const { Lookups } = require("./lookup.cjs");
 const { Servers } = require("./servers.cjs");
 const { Changes } = require("./waiting.cjs");
@@ -16,15 +16,10 @@ const CONNECT_TIMEOUT_MS = 2000;
 const REFRESH_TIMEOUT_MS = 1000;
 const IDLE_MS = 10_000; // then the connections are closed: a server takes a limited number from one address
 
-/** @param {string} message */
-const warn = (message) => process.emitWarning(`raftmap: ${message}`, { code: "RAFTMAP_CLUSTER" });
-
 class Network {
   #endpoints;
-  #choice;
   /** The given addresses that were reported to lead to another cluster. @type {Set<string>} */
   #reported = new Set();
-  #isAskingAll = false;
   #servers;
   #credentials;
   #isClosed = false;
@@ -50,9 +45,7 @@ class Network {
    */
   constructor(endpoints, { credentials, discover }) {
     this.#endpoints = endpoints;
-    this.#choice = { discover, turn: Math.floor(Math.random() * endpoints.length) };
-    this.#servers = new Servers(endpoints, this.#choice);
-    /** The cluster that the client uses now. */
+    this.#servers = new Servers(endpoints, { discover, turn: Math.floor(Math.random() * endpoints.length) });
     this.home = new Home(endpoints);
     this.#credentials = credentials;
   }
@@ -147,19 +140,18 @@ class Network {
 
   /** @param {string} server */
   async #connect(server) {
-    const servers = this.#servers; // a move to another cluster replaces them
-    servers.connecting(server);
+    this.#servers.connecting(server);
     const connection = this.#open(server);
     try {
       // Only a response shows that the server works, belongs to the cluster and accepts this client. No write is sent before.
       await this.#verify(connection, CONNECT_TIMEOUT_MS);
       if (!connection.isOpen || this.#isIdle) throw new Failed("the server is closing its connections");
       this.#connections.set(server, connection);
-      servers.connected(server);
+      this.#servers.connected(server);
     } catch (error) {
       connection.close();
       const failed = error instanceof Failed ? error : new Failed("the response is not from a raftmap server", { cause: error });
-      servers.notConnected(server, failed, performance.now());
+      this.#servers.notConnected(server, failed, performance.now());
     }
     this.#changes.notify();
     this.#tend();
@@ -176,45 +168,20 @@ class Network {
   async #verify(connection, timeoutMs) {
     const { home, server } = connection;
     const { response, seen } = await connection.greet(timeoutMs);
-    const verdict = home.isLeft ? "foreign" : home.judge(seen);
+    const verdict = home.judge(seen);
     if (verdict === "own") this.#servers.adopt(response);
     // Learned addresses are not used until the identity is known.
     if (!home.isCertain) this.#servers.refreshSoon();
     if (verdict !== "foreign") return;
     connection.retire();
     this.#lose(connection);
-    if (!home.isLeft && home.isCandidate(seen)) {
-      if (!this.#reported.has(server)) warn(`the endpoint ${server} leads to another cluster than this client's`);
+    // A member's own address can lead elsewhere from this machine, which says nothing about the client's cluster.
+    const isGiven = this.#endpoints.includes(server);
+    if (isGiven && !this.#reported.has(server)) {
       this.#reported.add(server);
-      void this.#askAll();
+      process.emitWarning(`raftmap: the endpoint ${server} leads to another cluster than this client's`, { code: "RAFTMAP_CLUSTER" });
     }
-    throw new Failed("this address leads to another cluster");
-  }
-
-  /** Asks all servers for their cluster. Starts anew if another one has replaced the client's. */
-  async #askAll() {
-    if (this.#isAskingAll || this.#isClosed) return;
-    this.#isAskingAll = true;
-    const old = this.home;
-    const results = await Promise.allSettled([...this.#servers.addresses].map(async (server) => {
-      const known = this.#connections.get(server);
-      const connection = known ?? this.#open(server);
-      return await connection.greet(CONNECT_TIMEOUT_MS).finally(() => known ?? connection.close());
-    }));
-    this.#isAskingAll = false;
-    const round = results.flatMap((result) => (result.status === "fulfilled" ? [result.value.seen] : []));
-    for (const seen of round) old.judge(seen);
-    const successor = old.successor(round);
-    // If the client has closed its connections meanwhile, responses are missing.
-    if (!successor || this.#isIdle || this.#isClosed) return;
-    warn("the endpoints lead to a new or restored cluster: watches start again, and locks are lost");
-    this.home = new Home(this.#endpoints, successor);
-    this.#servers = new Servers(this.#endpoints, this.#choice);
-    this.#reported.clear();
-    this.#connections.clear();
-    for (const connection of this.#all) connection.retire();
-    old.leave();
-    this.#tend();
+    throw new Failed("this address leads to another cluster", isGiven ? { field: HEADER } : {});
   }
 
   /** @param {Connection} connection */

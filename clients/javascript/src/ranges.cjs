@@ -20,7 +20,7 @@ const READ = { isWrite: false, bytes: 0 };
 /** @typedef {import("./runner.cjs").Message} Message */
 /**
  * A stream with its first message.
- * @typedef {{ stream: ReturnType<Connection["stream"]>, first: any, isPaced: boolean, home: import("./home.cjs").Home }} Opened
+ * @typedef {{ stream: ReturnType<Connection["stream"]>, first: any, isPaced: boolean }} Opened
  */
 
 class Ranges {
@@ -42,7 +42,7 @@ class Ranges {
   loop(message, options) {
     const runner = this.#runner;
     return new Loop(message, options.resume ?? false, {
-      open: (scan, home) => runner.run(this.#scope, options, { ...READ, home }, (call) => this.#openLoop(call, scan)),
+      open: (scan) => runner.run(this.#scope, options, READ, (call) => this.#openLoop(call, scan)),
       next: (stream) => this.#next(stream, options),
       enter: (loop, limit) => {
         runner.loops.add(loop);
@@ -61,7 +61,7 @@ class Ranges {
    * All pages of a scan. If it fails, it starts again at another server.
    * @param {Message} message
    * @param {CallOptions} options
-   * @param {Pick<import("./runner.cjs").Kind, "home" | "isAtOnce">} kind
+   * @param {Pick<import("./runner.cjs").Kind, "isAtOnce">} kind
    */
   all(message, options, kind) {
     return this.#runner.run(this.#scope, options, { ...READ, ...kind }, async (call) => {
@@ -155,10 +155,8 @@ class Ranges {
   }
 
   /** @param {Call} call @param {Message} message */
-  async #pick(call, message) {
-    const connection = await this.#runner.network.pick(message.consistency !== undefined, call.limit);
-    call.home?.check();
-    return connection;
+  #pick(call, message) {
+    return this.#runner.network.pick(message.consistency !== undefined, call.limit);
   }
 
   /** @param {Call} call @param {string} method @param {Message} message */
@@ -191,7 +189,7 @@ async function open(connection, method, message, timeoutMs, outer) {
   let stream;
   try {
     stream = connection.stream(method, connection.home.encode(message), isPaced, timeoutMs);
-    return { stream, first: await stream.next(limit, () => limit.restart()), isPaced, home: connection.home };
+    return { stream, first: await stream.next(limit, () => limit.restart()), isPaced };
   } catch (error) {
     stream?.close();
     throw error;

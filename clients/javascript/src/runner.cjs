@@ -21,11 +21,10 @@ const CLOSED = new Failed("the client is closed", { next: "end" });
  * A request of map.proto in JSON. With `waitMs`, the server can take so long to answer. With `text`, it is already encoded.
  * @typedef {{ consistency?: string, minRevision?: string, waitMs?: number, text?: string, [field: string]: unknown }} Message
  */
-/** @typedef {import("./home.cjs").Home} Home */
-/** @typedef {{ attempts: Attempts, limit: Limit, home?: Home }} Call */
+/** @typedef {{ attempts: Attempts, limit: Limit }} Call */
 /**
- * `isAtOnce`: the call cannot wait for its turn. `home`: it fails once the client has left this cluster.
- * @typedef {{ isWrite: boolean, bytes: number, waitMs?: number, isAtOnce?: boolean, home?: Home }} Kind
+ * `isAtOnce`: the call cannot wait for its turn.
+ * @typedef {{ isWrite: boolean, bytes: number, waitMs?: number, isAtOnce?: boolean }} Kind
  */
 
 /** The calls that end together: those of one client. */
@@ -111,7 +110,7 @@ class Runner {
    * @param {(call: Call) => Promise<T>} attempt
    * @returns {Promise<T>}
    */
-  async run(scope, options, { isWrite, bytes, waitMs = 0, isAtOnce = false, home }, attempt) {
+  async run(scope, options, { isWrite, bytes, waitMs = 0, isAtOnce = false }, attempt) {
     const { timeoutMs = this.defaults.timeoutMs, attemptTimeoutMs = this.defaults.attemptTimeoutMs } = options;
     const share = waitMs > 0 || isAtOnce ? 0 : this.#turns.share(bytes);
     this.network.enter();
@@ -128,7 +127,7 @@ class Runner {
             const refusal = this.#refusal();
             // A read that waits is a watch, whose mirror outlasts the test.
             if (refusal) throw new Failed(refusal, { next: waitMs > 0 && !isWrite ? "again" : "end" });
-            const answer = await attempt({ attempts, limit, home });
+            const answer = await attempt({ attempts, limit });
             this.#turns.answered();
             return answer;
           } catch (error) {
@@ -196,8 +195,7 @@ class Runner {
   }
 
   /** @param {Connection} connection @param {Call} call @param {string} method @param {Message} message */
-  askAt(connection, { attempts, limit, home }, method, message) {
-    home?.check();
+  askAt(connection, { attempts, limit }, method, message) {
     const { text = connection.home.encode(message), waitMs = 0 } = message;
     const timeoutMs = attempts.attemptTimeoutMs(performance.now(), text.length, waitMs, this.network.hasOneMember);
     // A retry is sent alone, since other calls in its message may have caused the failure.

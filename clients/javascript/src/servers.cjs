@@ -4,6 +4,7 @@
 
 const { Failed } = require("./attempts.cjs");
 const { normalize } = require("./endpoints.cjs");
+const { HEADER } = require("./home.cjs");
 
 // Milliseconds.
 const AVOIDED = 1000; // how long a server that failed is asked last
@@ -86,12 +87,7 @@ class Servers {
   get #wanted() {
     const members = new Set(this.#members.values());
     const works = (/** @type {string} */ address) => address === this.#leader || this.#link(address).avoidedUntil === -Infinity;
-    return [...members].some((address) => this.#isOpen(address) && works(address)) ? members : this.addresses;
-  }
-
-  /** The members' addresses and the given ones. */
-  get addresses() {
-    return new Set([...this.#members.values(), ...this.#given]);
+    return [...members].some((address) => this.#isOpen(address) && works(address)) ? members : new Set([...members, ...this.#given]);
   }
 
   refreshSoon() {
@@ -205,6 +201,8 @@ class Servers {
   whyNone(since) {
     const links = [...this.#wanted].map((address) => ({ address, ...this.#link(address) }));
     const reasons = links.map(({ address, failed }) => `${address}: ${failed?.message ?? "no response yet"}`);
+    const foreign = links.filter(({ failed }) => failed?.facts.field === HEADER);
+    if (foreign.length > 0) return otherCluster(foreign.map(({ address }) => address), reasons.filter((_, at) => !foreign.includes(links[at])));
     const areFinal = links.every(({ state, failed, failedAt }) => {
       return state === "closed" && failed?.facts.next === "end" && failedAt >= since;
     });
@@ -213,4 +211,19 @@ class Servers {
   }
 }
 
+/**
+ * Only another cluster responds. That does not end a call before its timeout, because the client's own may return.
+ * @param {string[]} addresses
+ * @param {string[]} others why no other address is connected
+ */
+function otherCluster(addresses, others) {
+  const reason = `the servers at ${addresses.join(", ")} belong to another cluster, and this client stays with its own; ` +
+    "if the cluster was restored or replaced on purpose, restart the program";
+  return new Failed([reason, ...others].join("; "), { next: "stop", code: "NODE_UNFIT", field: HEADER });
+}
+
+/** Whether a call has failed for that reason. A server uses the same field while it cannot tell its cluster. @param {{ field: string, server: string }} error */
+const isOtherCluster = ({ field, server }) => field === HEADER && server === "";
+
+exports.isOtherCluster = isOtherCluster;
 exports.Servers = Servers;

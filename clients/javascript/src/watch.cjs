@@ -87,12 +87,6 @@ class Watch {
     return { ranges: this.#ranges, after: this.#after, from: this.#from, keysOnly: this.#keysOnly };
   }
 
-  /** Forgets the position, which means nothing in another cluster. The next server sends all entries. */
-  startOver() {
-    this.#after = "0";
-    this.#from = "";
-  }
-
   /**
    * Takes in a page, and returns what is complete now, if anything changed.
    * @param {Page} page

@@ -10,7 +10,7 @@ const WAIT_MS = 2000;
 const ATTEMPT_TIMEOUT_MAX_MS = 60_000;
 
 /** @typedef {import("./watch.cjs").Changes} Changes */
-/** @typedef {{ page: any, isSlow: boolean, isReplaced?: boolean }} Polled */
+/** @typedef {{ page: any, isSlow: boolean }} Polled */
 /**
  * What a watch uses of `Calls`.
  * @typedef {object} Watcher
@@ -72,8 +72,7 @@ class Watching {
     while (!this.#isClosed()) {
       const { attemptTimeoutMs } = this.#options;
       try {
-        const { page, isSlow, isReplaced } = await this.#page({ ...this.#watch.message, waitMs: WAIT_MS }, this.#options);
-        if (isReplaced) this.#watch.startOver();
+        const { page, isSlow } = await this.#page({ ...this.#watch.message, waitMs: WAIT_MS }, this.#options);
         const changes = page && this.#watch.take(page);
         if (page && page.through !== "0") this.#confirmedAt = uptimeMs();
         if (changes) return { done: false, value: changes };

@@ -69,8 +69,8 @@ class Rounds {
       }
       return (await this.#store.read(this.#places, options)).entries;
     } catch (error) {
-      if (isContended && this.#hasTurns && isUnsupported(error)) this.#hasTurns = false;
-      else if (!this.#store.moveAfter(error)) throw error;
+      if (!(isContended && this.#hasTurns && isUnsupported(error))) throw error;
+      this.#hasTurns = false;
       return await this.#read(options);
     }
   }
@@ -90,9 +90,6 @@ class Rounds {
       this.conflicts = succeeded ? 0 : this.conflicts + 1;
       if (succeeded) this.#revisions = new Revisions();
       return succeeded;
-    } catch (error) {
-      if (this.#store.moveAfter(error)) return false;
-      throw error;
     } finally {
       await this.release();
     }

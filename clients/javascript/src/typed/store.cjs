@@ -1,4 +1,4 @@
-// The requests of one update or transaction. They all go to one cluster, and the store keeps the turn that the call has there.
+// The requests of one update or transaction. The store keeps the turn that the call has.
 
 "use strict";
 
@@ -35,7 +35,6 @@ const withRanges = new WeakSet();
  * @property {(limit: Limit, options: RequestOptions) => () => void} enter
  * @property {(name: string) => Requests} inMap
  * @property {Requests} atOnce
- * @property {Requests} pinned
  * @property {Requests} shared
  * @property {import("../home.cjs").Home} home
  * @property {string} map
@@ -85,7 +84,6 @@ function changesOf(drafts) {
 }
 
 class Store {
-  #unpinned;
   #calls;
   /** @type {string | undefined} */
   #turn;
@@ -94,9 +92,7 @@ class Store {
 
   /** @param {Requests} calls */
   constructor(calls) {
-    this.#unpinned = calls.inMap("");
-    // In another cluster, the same revision of a key can have another value.
-    this.#calls = this.#unpinned.pinned;
+    this.#calls = calls.inMap("");
   }
 
   get hasTurn() {
@@ -111,14 +107,6 @@ class Store {
   /** The writes that wait for this turn may take up all the room for calls. */
   get #requests() {
     return this.hasTurn ? this.#calls.atOnce : this.#calls;
-  }
-
-  /** Moves to the cluster that has replaced this one, if a request has failed for that reason. Returns whether it did. @param {unknown} error */
-  moveAfter(error) {
-    if (!(error instanceof NotApplied && this.#calls.home.isLeft)) return false;
-    this.#calls = this.#unpinned.pinned;
-    this.#turn = undefined;
-    return true;
   }
 
   /** @param {Place[]} places @param {RequestOptions} options @returns {Promise<Read>} */

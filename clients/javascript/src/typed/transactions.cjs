@@ -221,7 +221,6 @@ class Call {
       this.#calls.keyQueues.answered();
       return response;
     } catch (error) {
-      if (this.#store.moveAfter(error)) throw new Conflict();
       if (isUnsupported(error)) throw needsUpgrade(error, this.#usesRanges ? "ranges in transactions need" : "transactions over several maps need");
       throw (this.#ticket || this.#conflicts > 0) && ranOutOfTime(error) ? this.#timedOut() : error;
     }
