@@ -3,18 +3,19 @@
 "use strict";
 
 const process = require("node:process");
-const { checkArguments, isRecord, kindOf, requireArray, requireOptions, warn } = require("./arguments.cjs");
+const { kindOf, refuseMore, requireArray, requireInteger, requireOptions, withoutIndex } = require("./arguments.cjs");
 const { Calls } = require("./calls.cjs");
 const { Secrets } = require("./credentials.cjs");
-const { CALL_OPTIONS, READ_OPTIONS, check, entryIn, freshness, hasRevision, keyMessage, put, putMessage, rangeMessage } = require("./data.cjs");
+const { CALL_OPTIONS, READ_OPTIONS, entryIn, freshness, hasRevision, keyMessage, put, putMessage, rangeMessage } = require("./data.cjs");
 const { readEndpoints } = require("./endpoints.cjs");
 const { readVariables } = require("./environment.cjs");
+const { reveal } = require("./isolation.cjs");
 const { withJson } = require("./json.cjs");
 const { take } = require("./lock.cjs");
 const { Mirror } = require("./mirror.cjs");
-const { warnInTransactions } = require("./outside.cjs");
+const { refuseInTransactions } = require("./outside.cjs");
 const { Runner } = require("./runner.cjs");
-const { scanOf } = require("./scan.cjs");
+const { Scan, scanOf } = require("./scan.cjs");
 const { run, runWhenTrue } = require("./transaction.cjs");
 const { Coding } = require("./typed/coding.cjs");
 const { TypedMap } = require("./typed/map.cjs");
@@ -131,7 +132,10 @@ const { Watching } = require("./watching.cjs");
  * @property {string} version The version of raftmap that the server runs.
  */
 
-const PUT_OPTIONS = ["ttlMs", ...CALL_OPTIONS, "returnPrevious"];
+const PUT_OPTIONS = ["ttlMs", ...CALL_OPTIONS];
+const WRITE_MANY_OPTIONS = ["returnPrevious", ...CALL_OPTIONS];
+const SCAN_OPTIONS = [...READ_OPTIONS, "limit", "reverse", "keysOnly", "resume"];
+const LOCK_OPTIONS = [...CALL_OPTIONS, "ttlMs", "waitMs"];
 const CLIENT_OPTIONS = ["ca", "certificate", "key", "token", "tokenFile", "timeoutMs", "attemptTimeoutMs", "discover", "map"];
 
 /**
@@ -141,9 +145,10 @@ const CLIENT_OPTIONS = ["ca", "certificate", "key", "token", "tokenFile", "timeo
  * is sent. A call that fails ends with `NotApplied` or `OutcomeUnknown`. An idle client does not keep the process running.
  *
  * `typed` returns a map that converts keys and values. The client's own calls work with bytes and revisions. `JSON.stringify` writes their
- * results like `raftmap --json`, in camelCase. If one of them ignores or converts an argument, such as a revision that is given as text, it
- * prints a warning with the code `RAFTMAP_ARGUMENT`, once; `node --trace-warnings` shows its place. A number in the place of a put's options
- * causes a `TypeError`, because the key would never expire.
+ * results like `raftmap --json`, in camelCase. An argument in the wrong place or of the wrong type causes a `TypeError`, before anything
+ * is sent.
+ *
+ * A client stays with the first cluster that it reaches. While only another one responds, calls fail with the code `NODE_UNFIT`.
  *
  * Calls that start in one iteration of the event loop share a message, but each succeeds or fails on its own. At most 200 calls and 8 MiB of
  * writes are in progress at once. Others wait in a queue, except transactions with `waitMs`.
@@ -155,7 +160,7 @@ class Client {
   static {
     const [get, set, remove] = ["tx.get with a typed map", "tx.set with a typed map", "tx.delete with a typed map"];
     const lock = "lock.transact((tx) => ...) after you have taken the lock";
-    warnInTransactions(Client.prototype, "client", (client) => client.#calls.keyQueues, {
+    refuseInTransactions(Client.prototype, "client", (client) => client.#calls.keyQueues, {
       get, getMany: "tx.getMany with a typed map", scan: "tx.entries with a typed map", maps: "tx.size with a typed map",
       put: set, putMany: set, exchange: set, compareAndSwap: set,
       delete: remove, deleteMany: remove, pop: remove, clear: "tx.deleteRange with a typed map",
@@ -173,9 +178,8 @@ class Client {
    * @param {ClientOptions} [options]
    */
   constructor(endpoints, options = {}) {
-    checkArguments("new Client", arguments);
-    const { ca, certificate, key, token, tokenFile, timeoutMs = 10_000, attemptTimeoutMs = 2000, discover = true, map = "", ...others } = options;
-    check({ timeoutMs, attemptTimeoutMs, ...others }, CLIENT_OPTIONS);
+    requireOptions("new Client(endpoints, options)", arguments, 1, CLIENT_OPTIONS);
+    const { ca, certificate, key, token, tokenFile, timeoutMs = 10_000, attemptTimeoutMs = 2000, discover = true, map = "" } = options;
     this.#defaults = { timeoutMs, attemptTimeoutMs };
     if (endpoints instanceof Calls) {
       this.#calls = endpoints; // of `map`
@@ -183,20 +187,21 @@ class Client {
     }
     const credentials = Secrets.of({ ca, certificate, key, token, tokenFile });
     const settings = { credentials, discover, ...this.#defaults };
-    this.#calls = new Calls(new Runner(readEndpoints(endpoints, credentials !== undefined), settings), map);
+    this.#calls = new Calls(new Runner(readEndpoints([endpoints].flat().map(reveal), credentials !== undefined), settings), map);
   }
 
   /**
    * Creates a client with the variables of the command `raftmap`: `RAFTMAP_ENDPOINTS`, with `RAFTMAP_CERTS` and `RAFTMAP_AS`, or `RAFTMAP_CA`,
    * `RAFTMAP_CERT` and `RAFTMAP_KEY`, or `RAFTMAP_TOKEN` or `RAFTMAP_TOKEN_FILE`, or `RAFTMAP_INSECURE`; and `RAFTMAP_TIMEOUT_MS`
    * and `RAFTMAP_MAP`.
-   * @param {ClientOptions} [options] These take precedence.
+   * @param {ClientOptions} [options] These take precedence, unless they are `undefined`.
    */
   static fromEnvironment(options = {}) {
-    checkArguments("Client.fromEnvironment", arguments);
+    requireOptions("Client.fromEnvironment(options)", arguments, 0, CLIENT_OPTIONS);
     const read = readVariables(process.env);
-    const hasToken = isRecord(options) && ("token" in options || "tokenFile" in options);
-    return new Client(read.endpoints, { ...read.options, ...(hasToken && { token: undefined, tokenFile: undefined }), ...options });
+    const given = Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined));
+    const hasToken = "token" in given || "tokenFile" in given;
+    return new Client(read.endpoints, { ...read.options, ...(hasToken && { token: undefined, tokenFile: undefined }), ...given });
   }
 
   /**
@@ -206,8 +211,8 @@ class Client {
    * @returns {Client}
    */
   map(name) {
-    checkArguments("client.map", arguments);
-    if (typeof name !== "string") warn(`client.map(name) takes a string, not ${kindOf(name)}; the default map has the name ""`);
+    refuseMore("map(name)", withoutIndex(arguments), 1);
+    if (typeof name !== "string") throw new TypeError(`map(name) needs the name of a map, not ${kindOf(name)}; that of the default map is ""`);
     return new Client(/** @type {any} */ (this.#calls.ofMap(name)), this.#defaults);
   }
 
@@ -263,7 +268,7 @@ class Client {
    *
    * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
    *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
-   * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`.
+   * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`, and a write refuses one from `JSON.rawJSON`.
    *
    * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in
    * exponent notation.
@@ -276,7 +281,9 @@ class Client {
     requireOptions("typed(name, options)", arguments, 1, ["keys", "parse", "codec"]);
     const calls = this.#calls.inMap(name);
     const client = new Client(/** @type {any} */ (calls), this.#defaults);
-    return new TypedMap({ client, calls, name, timeoutMs: this.#defaults.timeoutMs }, new Coding(name, options));
+    /** @type {import("./typed/updates.cjs").Source["transact"]} */
+    const transact = (...given) => transactMaps(calls, "transact(function, options)", given);
+    return new TypedMap({ client, calls, name, timeoutMs: this.#defaults.timeoutMs, transact }, new Coding(name, options));
   }
 
   /**
@@ -285,16 +292,14 @@ class Client {
    * @returns {Promise<string[]>}
    */
   async maps(options = {}) {
-    checkArguments("client.maps", arguments);
-    check(options, CALL_OPTIONS);
+    requireOptions("maps(options)", arguments, 0, CALL_OPTIONS);
     const { maps = [] } = await this.#calls.readCluster("Map/Maps", options);
     return maps;
   }
 
   /** Returns the entry of a key, or `undefined` if the key does not exist. @param {Data} key @param {ReadOptions} [options] */
   async get(key, options = {}) {
-    checkArguments("client.get", arguments);
-    check(options, READ_OPTIONS);
+    requireOptions("get(key, options)", withoutIndex(arguments), 1, READ_OPTIONS);
     const { results } = await this.#calls.get(keyMessage(key), options);
     return entryIn(results[0]);
   }
@@ -306,8 +311,7 @@ class Client {
    * @returns {Promise<(Entry | undefined)[]>}
    */
   async getMany(keys, options = {}) {
-    checkArguments("client.getMany", arguments);
-    check(options, READ_OPTIONS);
+    requireOptions("getMany(keys, options)", withoutIndex(arguments), 1, READ_OPTIONS);
     requireArray(keys, "client.getMany", "keys");
     if (keys.length === 0) return this.#calls.answer([]);
     const { results } = await this.#calls.read("Map/Get", { keys: keys.map(keyMessage), ...freshness(options) }, options);
@@ -316,21 +320,22 @@ class Client {
 
   /** Sets a key and returns the revision of the write. @param {Data} key @param {Data} value @param {PutOptions} [options] */
   async put(key, value, { ttlMs, ...options } = {}) {
-    checkArguments("client.put", arguments);
-    check(options, PUT_OPTIONS);
+    requireOptions("put(key, value, options)", arguments, 2, PUT_OPTIONS);
     return (await this.putMany([{ key, value, ttlMs }], options)).revision;
   }
 
   /**
    * Sets several keys in one atomic step, and returns the revision. With `returnPrevious`, `previous` has the replaced entries.
+   *
+   * You can pass entries that you have read. One that expires needs a new `ttlMs`, or causes a `TypeError`.
    * @param {NewEntry[]} entries
    * @param {WriteManyOptions} [options]
    * @returns {Promise<{ revision: bigint, previous: (Entry | undefined)[] }>}
    */
   async putMany(entries, options = {}) {
-    checkArguments("client.putMany", arguments);
+    requireOptions("putMany(entries, options)", withoutIndex(arguments), 1, WRITE_MANY_OPTIONS);
     requireArray(entries, "client.putMany", "entries");
-    const message = { entries: entries.map(putMessage), ...previousOption(options) };
+    const message = { entries: entries.map(putMessage), returnPrevious: options.returnPrevious ?? false };
     if (entries.length === 0) return this.#calls.answer(withJson({ revision: 0n, previous: [] }));
     const { revision, previous = [] } = await this.#calls.write("Map/Put", message, options);
     return withJson({ revision: BigInt(revision), previous: previous.map(entryIn) });
@@ -344,21 +349,20 @@ class Client {
    * @returns {Promise<{ revision: bigint, previous: Entry | undefined }>}
    */
   async exchange(key, value, { ttlMs, ...options } = {}) {
-    checkArguments("client.exchange", arguments);
-    check(options, PUT_OPTIONS);
+    requireOptions("exchange(key, value, options)", arguments, 2, PUT_OPTIONS);
     const { revision, previous } = await this.putMany([{ key, value, ttlMs }], { ...options, returnPrevious: true });
     return withJson({ revision, previous: previous[0] });
   }
 
   /** Deletes a key and returns whether it existed. @param {Data} key @param {CallOptions} [options] */
   async delete(key, options) {
-    checkArguments("client.delete", arguments);
-    return (await this.deleteMany([key], isRecord(options) ? options : Object.assign({}, options))).deleted > 0;
+    requireOptions("delete(key, options)", withoutIndex(arguments), 1, CALL_OPTIONS);
+    return (await this.deleteMany([key], { ...options })).deleted > 0;
   }
 
   /** Deletes a key and returns its last entry, or `undefined` if it did not exist. @param {Data} key @param {CallOptions} [options] */
   async pop(key, options) {
-    checkArguments("client.pop", arguments);
+    requireOptions("pop(key, options)", withoutIndex(arguments), 1, CALL_OPTIONS);
     return (await this.deleteMany([key], { ...options, returnPrevious: true })).previous[0];
   }
 
@@ -369,9 +373,9 @@ class Client {
    * @returns {Promise<{ revision: bigint, deleted: number, previous: (Entry | undefined)[] }>}
    */
   async deleteMany(keys, options = {}) {
-    checkArguments("client.deleteMany", arguments);
+    requireOptions("deleteMany(keys, options)", withoutIndex(arguments), 1, WRITE_MANY_OPTIONS);
     requireArray(keys, "client.deleteMany", "keys");
-    const message = { keys: keys.map(keyMessage), ...previousOption(options) };
+    const message = { keys: keys.map(keyMessage), returnPrevious: options.returnPrevious ?? false };
     if (keys.length === 0) return this.#calls.answer(withJson({ revision: 0n, deleted: 0, previous: [] }));
     const { revision, deleted = "0", previous = [] } = await this.#calls.write("Map/Delete", message, options);
     return withJson({ revision: BigInt(revision), deleted: Number(deleted), previous: previous.map(entryIn) });
@@ -384,8 +388,7 @@ class Client {
    * @returns {Promise<{ revision: bigint, hadKeys: boolean }>}
    */
   async clear(options = {}) {
-    checkArguments("client.clear", arguments);
-    check(options, CALL_OPTIONS);
+    requireOptions("clear(options)", arguments, 0, CALL_OPTIONS);
     const { revision, dropped = false } = await this.#calls.write("Map/DropMap", {}, options);
     return withJson({ revision: BigInt(revision), hadKeys: dropped });
   }
@@ -399,9 +402,9 @@ class Client {
    * @param {PutOptions} [options]
    */
   async compareAndSwap(key, revision, value, { ttlMs, ...options } = {}) {
-    checkArguments("client.compareAndSwap", arguments);
-    check(options, ["ttlMs", ...CALL_OPTIONS, "waitMs"]);
-    const done = await this.transact([hasRevision(key, BigInt(revision))], [put(key, value, { ttlMs })], [], options);
+    requireOptions("compareAndSwap(key, revision, value, options)", arguments, 3, [...PUT_OPTIONS, "waitMs"]);
+    requireInteger(revision, "the revision of compareAndSwap");
+    const done = await this.transact([hasRevision(key, revision)], [put(key, value, { ttlMs })], [], options);
     return done.succeeded ? done.revision : undefined;
   }
 
@@ -443,8 +446,7 @@ class Client {
 
   /** @param {Condition[]} conditions @param {Operation[]} then @param {Operation[]} [otherwise] @param {TransactOptions} [options] */
   async #transactIf(conditions, then, otherwise = [], { waitMs, ...options } = {}) {
-    checkArguments("client.transact", arguments);
-    check({ waitMs, ...options }, [...CALL_OPTIONS, "waitMs"]);
+    requireOptions("transact(conditions, then, otherwise, options)", arguments, 3, [...CALL_OPTIONS, "waitMs"]);
     const transaction = { conditions, then, otherwise };
     if (waitMs === undefined) return await run(this.#calls, transaction, options);
     if (otherwise.length > 0) throw new TypeError("a transaction that waits cannot have operations for the other case");
@@ -456,12 +458,14 @@ class Client {
    * `await client.scan("user/")` for an array.
    * @param {Data | Range} [range] A prefix, or a range. Everything by default.
    * @param {ScanOptions} [options]
+   * @returns {Scan}
    */
   scan(range = "", options = {}) {
-    checkArguments("client.scan", arguments);
-    check(options, [...READ_OPTIONS, "limit", "reverse", "keysOnly", "resume"]);
+    requireOptions("scan(range, options)", withoutIndex(arguments), 1, SCAN_OPTIONS);
     const { limit = 0, reverse = false, keysOnly = false } = options;
     const message = { ...rangeMessage(range), limit, reverse, keysOnly, ...freshness(options) };
+    // For the servers, 0 is no limit.
+    if (options.limit === 0) return Scan.empty();
     return scanOf(() => this.#calls.loop(message, options), () => this.#calls.allPages(message, options));
   }
 
@@ -473,9 +477,8 @@ class Client {
    * @param {Data | Range} [range] A prefix, or a range. Everything by default.
    * @param {WatchOptions} [options]
    */
-  watch(range = "", { after = 0, keysOnly = false, timeoutMs = this.#defaults.timeoutMs, signal, ...others } = {}) {
-    checkArguments("client.watch", arguments);
-    check({ timeoutMs, ...others }, ["after", "keysOnly", "timeoutMs", "signal"]);
+  watch(range = "", { after = 0, keysOnly = false, timeoutMs = this.#defaults.timeoutMs, signal } = {}) {
+    requireOptions("watch(range, options)", withoutIndex(arguments), 1, ["after", "keysOnly", "timeoutMs", "signal"]);
     const { attemptTimeoutMs } = this.#defaults;
     return new Watching(this.#calls, new Watch(range, { after, keysOnly }), { timeoutMs, attemptTimeoutMs, signal });
   }
@@ -486,13 +489,9 @@ class Client {
    * @param {{ timeoutMs?: number }} [options]
    */
   async mirror(prefix = "", options = {}) {
-    checkArguments("client.mirror", arguments);
-    check(options, ["timeoutMs"]);
-    const abort = new AbortController();
-    const watching = this.watch(prefix, { ...options, signal: abort.signal });
-    const { value } = await watching.next();
-    if (value) return new Mirror(watching, value, abort);
-    return await this.#calls.answer(/** @type {never} */ (undefined)); // the client is closed
+    requireOptions("mirror(prefix, options)", withoutIndex(arguments), 1, ["timeoutMs"]);
+    const { timeoutMs = this.#defaults.timeoutMs } = options;
+    return await Mirror.load(this.#calls, new Watch(prefix, { after: 0, keysOnly: false }), { ...this.#defaults, timeoutMs });
   }
 
   /**
@@ -501,8 +500,7 @@ class Client {
    * @param {LockOptions} [options]
    */
   async lock(key, options = {}) {
-    checkArguments("client.lock", arguments);
-    check(options, [...CALL_OPTIONS, "ttlMs", "value", "waitMs"]);
+    requireOptions("lock(key, options)", withoutIndex(arguments), 1, [...LOCK_OPTIONS, "value"]);
     return await take(this.#calls, key, options);
   }
 
@@ -514,7 +512,8 @@ class Client {
    * @param {Omit<LockOptions, "value">} [options]
    */
   async lead(key, value, options) {
-    checkArguments("client.lead", arguments);
+    requireOptions("lead(key, value, options)", arguments, 2, LOCK_OPTIONS);
+    if (value === undefined) throw new TypeError("lead(key, value, options) needs a value for others to read; without one, use lock");
     return await this.lock(key, { ...options, value });
   }
 
@@ -524,8 +523,7 @@ class Client {
    * @returns {Promise<{ term: bigint, membershipIndex: bigint, members: Member[] }>}
    */
   async members(options = {}) {
-    checkArguments("client.members", arguments);
-    check(options, CALL_OPTIONS);
+    requireOptions("members(options)", arguments, 0, CALL_OPTIONS);
     const { term = "0", membershipIndex = "0", members = [] } = await this.#calls.readCluster("Cluster/Members", options);
     const unknown = { clientAddress: "", peerAddress: "", leader: false, version: "" };
     return withJson({
@@ -538,15 +536,9 @@ class Client {
   /** Closes all connections. Calls in progress fail. */
   close() {
     // Other arguments come from using it as a listener.
-    if (typeof arguments[0] === "function") warn("client.close() takes no callback: the client is closed when it returns");
+    if (typeof arguments[0] === "function") throw new TypeError("close() takes no callback: the client is closed when it returns");
     this.#calls.close();
   }
-}
-
-/** @param {WriteManyOptions} options */
-function previousOption({ returnPrevious = false, ...options }) {
-  check(options, ["returnPrevious", ...CALL_OPTIONS]);
-  return { returnPrevious };
 }
 
 exports.Client = Client;

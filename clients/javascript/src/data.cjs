@@ -2,7 +2,7 @@
 
 "use strict";
 
-const { checkArguments, warn } = require("./arguments.cjs");
+const { BOUNDS, isRange, isRecord, kindOf, positive, refuseMore, requireInteger, requireOptions, withoutIndex } = require("./arguments.cjs");
 const { dataJson, number } = require("./json.cjs");
 const { SEES_OWN_WRITES } = require("./home.cjs");
 
@@ -37,28 +37,10 @@ const keyMessage = (key) => toBytes(key, "a key").toString("base64");
 /** @param {Data} value */
 const valueMessage = (value) => toBytes(value, "a value").toString("base64");
 
-/**
- * @param {string} name
- * @param {number} number
- */
-function positive(name, number) {
-  if (typeof number !== "number" || !(number > 0)) throw new RangeError(`${name} must be a number greater than 0`);
-  return number;
-}
-
-/**
- * A misspelled option would be ignored, and an expiry with it.
- * @param {object} options
- * @param {string[]} names
- */
-function check(options, names) {
-  for (const name of Object.keys(options)) {
-    const value = /** @type {any} */ (options)[name];
-    if (name === "0") throw new TypeError(`a string or a list is in the place of an object with ${names.join(", ")}`);
-    if (!names.includes(name)) throw new TypeError(`there is no option ${name} here, only ${names.join(", ")}`);
-    if (value === undefined || (name === "waitMs" && value === 0)) continue;
-    if (name.endsWith("Ms") || name === "limit") positive(name, value);
-  }
+/** A misspelled property would be ignored, and an expiry or a bound with it. @param {object} object @param {string} what @param {string[]} names */
+function refuseUnknown(object, what, names) {
+  const unknown = Object.keys(object).find((name) => !names.includes(name));
+  if (unknown !== undefined) throw new TypeError(`${what} has no ${unknown}, only ${names.join(", ")}`);
 }
 
 /** What all calls take. */
@@ -117,14 +99,17 @@ const entryIn = ({ entry }) => (entry ? new Entry(entry) : undefined);
  * @property {number} [ttlMs] After how many milliseconds the key expires. Without it, the key does not expire.
  */
 
-// An entry that was read can be written again. What was read of it beside key and value has no effect.
+// An entry that was read can be written again. Its revision has no effect.
 const ENTRY_PROPERTIES = ["key", "value", "ttlMs", "revision", "expiresAtMs"];
 
 /** @param {NewEntry} entry */
 function putMessage(entry) {
-  check(entry, ENTRY_PROPERTIES);
-  const { key, value, ttlMs, revision, expiresAtMs } = /** @type {NewEntry & Partial<Entry>} */ (entry);
-  if (expiresAtMs && !revision) warn("client.putMany(entries, options) ignores expiresAtMs in an entry: pass ttlMs");
+  if (!isRecord(entry)) throw new TypeError(`an entry must be an object such as { key, value }, not ${kindOf(entry)}`);
+  refuseUnknown(entry, "an entry", ENTRY_PROPERTIES);
+  const { key, value, ttlMs, expiresAtMs } = /** @type {NewEntry & Partial<Entry>} */ (entry);
+  if (expiresAtMs !== undefined && ttlMs === undefined) {
+    throw new TypeError("an entry has expiresAtMs, which a put would drop: add ttlMs, or pass only { key, value } for a key that never expires");
+  }
   const expiry = ttlMs === undefined ? {} : { ttlMs: `${Math.ceil(positive("ttlMs", ttlMs))}` };
   return { key: keyMessage(key), value: valueMessage(value), ...expiry };
 }
@@ -136,19 +121,19 @@ function putMessage(entry) {
 
 /** The condition that a key does not exist. @param {Data} key @returns {Condition} */
 function absent(key) {
-  checkArguments("absent", arguments);
+  refuseMore("absent(key)", withoutIndex(arguments), 1);
   return { key: keyMessage(key), exists: false };
 }
 
 /** The condition that a key exists, with any value. @param {Data} key @returns {Condition} */
 function present(key) {
-  checkArguments("present", arguments);
+  refuseMore("present(key)", withoutIndex(arguments), 1);
   return { key: keyMessage(key), exists: true };
 }
 
 /** The earlier name of `present`. @deprecated Use `present`. @param {Data} key @returns {Condition} */
 function exists(key) {
-  checkArguments("exists", arguments);
+  refuseMore("exists(key)", withoutIndex(arguments), 1);
   return present(key);
 }
 
@@ -159,13 +144,14 @@ function exists(key) {
  * @returns {Condition}
  */
 function hasRevision(key, revision) {
-  checkArguments("hasRevision", arguments);
+  refuseMore("hasRevision(key, revision)", arguments, 2);
+  requireInteger(revision, "a revision");
   return { key: keyMessage(key), revision: `${BigInt(revision)}` };
 }
 
 /** The condition that a key has this value. @param {Data} key @param {Data} value @returns {Condition} */
 function hasValue(key, value) {
-  checkArguments("hasValue", arguments);
+  refuseMore("hasValue(key, value)", arguments, 2);
   return { key: keyMessage(key), value: valueMessage(value) };
 }
 
@@ -187,8 +173,7 @@ function hasValue(key, value) {
  * @returns {Operation}
  */
 function put(key, value, options = {}) {
-  checkArguments("put", arguments);
-  check(options, ["ttlMs"]);
+  requireOptions("put(key, value, options)", arguments, 2, ["ttlMs"]);
   return { put: putMessage({ key, value, ...options }) };
 }
 
@@ -199,8 +184,7 @@ function put(key, value, options = {}) {
  * @returns {Operation}
  */
 function extend(key, options = {}) {
-  checkArguments("extend", arguments);
-  check(options, ["ttlMs"]);
+  requireOptions("extend(key, options)", withoutIndex(arguments), 1, ["ttlMs"]);
   const { ttlMs = 0 } = options;
   return { extend: { key: keyMessage(key), ttlMs: `${Math.ceil(ttlMs)}` } };
 }
@@ -213,19 +197,20 @@ function extend(key, options = {}) {
  * @returns {Operation}
  */
 function add(key, amount) {
-  checkArguments("add", arguments);
+  refuseMore("add(key, amount)", arguments, 2);
+  requireInteger(amount, "an amount");
   return { add: { key: keyMessage(key), amount: `${BigInt(amount)}` } };
 }
 
 /** The operation that deletes a key. @param {Data} key @returns {Operation} */
 function del(key) {
-  checkArguments("del", arguments);
+  refuseMore("del(key)", withoutIndex(arguments), 1);
   return { delete: keyMessage(key) };
 }
 
 /** The operation that reads a key. @param {Data} key @returns {Operation} */
 function get(key) {
-  checkArguments("get", arguments);
+  refuseMore("get(key)", withoutIndex(arguments), 1);
   return { get: keyMessage(key) };
 }
 
@@ -241,7 +226,8 @@ function get(key) {
 /** @param {Data | Range} range a prefix or a range */
 function rangeMessage(range) {
   const bounded = typeof range === "string" || ArrayBuffer.isView(range) ? { prefix: range } : range;
-  check(bounded, ["prefix", "start", "after", "end"]);
+  if (!isRange(bounded)) throw new TypeError(`a range must be a string, a Uint8Array or an object such as { start, end }, not ${kindOf(range)}`);
+  refuseUnknown(bounded, "a range", BOUNDS);
   const { prefix = "", start = "", after, end = "" } = /** @type {Range} */ (bounded);
   const [first, last] = bounds(toBytes(prefix, "a prefix"));
   const starts = [first, toBytes(start, "a key")];
@@ -264,7 +250,6 @@ exports.CALL_OPTIONS = CALL_OPTIONS;
 exports.READ_OPTIONS = READ_OPTIONS;
 exports.absent = absent;
 exports.add = add;
-exports.check = check;
 exports.del = del;
 exports.Entry = Entry;
 exports.entryIn = entryIn;
@@ -275,7 +260,6 @@ exports.get = get;
 exports.hasRevision = hasRevision;
 exports.hasValue = hasValue;
 exports.keyMessage = keyMessage;
-exports.positive = positive;
 exports.present = present;
 exports.put = put;
 exports.putMessage = putMessage;

@@ -3,7 +3,7 @@
 "use strict";
 
 const { join } = require("node:path");
-const { checkArguments } = require("./arguments.cjs");
+const { kindOf, refuseMore } = require("./arguments.cjs");
 const { readFile } = require("./credentials.cjs");
 const { readToken } = require("./tls.cjs");
 
@@ -15,7 +15,8 @@ const { readToken } = require("./tls.cjs");
  * @returns {{ ca: Uint8Array, certificate: Uint8Array, key: Uint8Array }}
  */
 function readCertificates(folder, name = "client") {
-  checkArguments("readCertificates", arguments);
+  refuseMore("readCertificates(folder, name)", arguments, 2);
+  if (typeof name !== "string") throw new TypeError(`the name of a certificate must be a string, not ${kindOf(name)}`);
   const read = (/** @type {string} */ file) => readFile(join(folder, file), folder);
   return { ca: read("ca.pem"), certificate: read(`${name}.pem`), key: read(`${name}.key`) };
 }

@@ -8,6 +8,7 @@
 //   data.cjs         keys, values, conditions and operations
 //   scan.cjs         scans
 //   mirror.cjs       copies in memory
+//   cluster-time.cjs the time by which their entries expire
 //   lock.cjs         locks and elections
 //   transaction.cjs  transactions, which can wait
 //   outside.cjs      calls that leave a transaction

@@ -5,13 +5,14 @@
 "use strict";
 
 const { randomBytes } = require("node:crypto");
-const { checkArguments } = require("./arguments.cjs");
+const { getEventListeners } = require("node:events");
+const { requireOptions } = require("./arguments.cjs");
 const { Failed } = require("./attempts.cjs");
 const { atUptime, uptimeMs } = require("./clock.cjs");
-const { CALL_OPTIONS, absent, check, del, extend, hasRevision, put } = require("./data.cjs");
+const { CALL_OPTIONS, absent, del, extend, hasRevision, put } = require("./data.cjs");
 const { NotApplied, NotFree } = require("./errors.cjs");
 const { dataJson, number } = require("./json.cjs");
-const { warnInTransactions } = require("./outside.cjs");
+const { outsideTransaction, refuseInTransactions } = require("./outside.cjs");
 const { run, runWhenTrue } = require("./transaction.cjs");
 const { placeOf, refuseNested } = require("./typed/draft.cjs");
 const { transactMaps } = require("./typed/transactions.cjs");
@@ -86,7 +87,6 @@ function notFree(key, waitMs) {
  * @returns {ReturnType<typeof run>}
  */
 async function runHeld(calls, { key, token }, then, options = {}) {
-  check(options, CALL_OPTIONS);
   return await run(calls, { conditions: [hasRevision(key, token)], then, otherwise: [] }, options);
 }
 
@@ -102,9 +102,19 @@ async function renew(calls, { key, token, ttlMs }, options) {
   return succeeded ? sentAt : undefined;
 }
 
-/** Lets others have a lock, unless it is lost. @param {Requests} calls @param {Held} held @param {CallOptions} [options] */
+/** Lets others have a lock. Returns whether it was still held. @param {Requests} calls @param {Held} held @param {CallOptions} [options] */
 async function free(calls, held, options) {
-  await runHeld(calls, held, [del(held.key)], options);
+  return (await runHeld(calls, held, [del(held.key)], options)).succeeded;
+}
+
+/** Calls `onRead` whenever a property is read. @param {object} object @param {string} name @param {() => void} onRead */
+function noteReads(object, name, onRead) {
+  const value = Reflect.get(object, name);
+  const get = () => {
+    onRead();
+    return value;
+  };
+  Object.defineProperty(object, name, { get, configurable: true });
 }
 
 /**
@@ -117,7 +127,14 @@ class Lock {
   #held;
   #lost = new AbortController();
   #lostAt = Infinity;
+  /** Before this time, the key cannot have expired. */
+  #expiresAt = 0;
   #isOver = false;
+  #isLost = false;
+  /** Whether the program has learned that the lock is lost. */
+  #isLossSeen = false;
+  /** How many releases have deleted the key, or may have. */
+  #releases = 0;
   #stopRenewing = () => {};
   #stopLosing = () => {};
   /** Ends the transactions under this lock. */
@@ -125,7 +142,7 @@ class Lock {
 
   static {
     const release = "only tx until the transaction has ended";
-    warnInTransactions(Lock.prototype, "lock", (lock) => lock.#calls.keyQueues, { transact: "the same tx", release, [Symbol.asyncDispose]: release });
+    refuseInTransactions(Lock.prototype, "lock", (lock) => lock.#calls.keyQueues, { transact: "the same tx", release, [Symbol.asyncDispose]: release });
   }
 
   /** @param {Requests} calls @param {Held} held @param {number} renewedAt */
@@ -150,12 +167,11 @@ class Lock {
 
   /**
    * Aborts when the lock is lost, or may be: when no renewal has succeeded for two thirds of its `ttlMs`. Pass it to the work
-   * that needs the lock. A release does not abort it.
+   * that needs the lock. A release aborts it only if it finds the lock lost.
    * @returns {AbortSignal}
    */
   get lost() {
-    // If this process was busy or the machine suspended, its timers are late.
-    if (uptimeMs() >= this.#lostAt) this.#lose();
+    if (this.#checkLost()) this.#see();
     return this.#lost.signal;
   }
 
@@ -191,58 +207,111 @@ class Lock {
       place: placeOf(this.#calls.map, this.key),
       token: this.token,
       tenure: this.#tenure,
-      isLost: () => this.isLost,
+      isLost: () => this.#checkLost(),
       lose: () => this.#lose(),
     };
-    return transactMaps(this.#calls, "lock.transact(function, options)", given, fence);
+    return transactMaps(this.#calls, "lock.transact(function, options)", given, fence).catch((error) => {
+      if (this.#isLost && error instanceof NotApplied) this.#see();
+      throw error;
+    });
   }
 
   /** @param {import("./data.cjs").Operation[]} then @param {CallOptions} [options] */
   async #transactList(then, options) {
-    checkArguments("lock.transact", arguments);
+    requireOptions("lock.transact(operations, options)", arguments, 1, CALL_OPTIONS);
     const result = await runHeld(this.#calls, this.#held, then, options);
-    if (!result.succeeded) this.#lose();
+    if (!result.succeeded) {
+      this.#lose();
+      noteReads(result, "succeeded", this.#see);
+    }
     return result;
   }
 
-  /** Lets others have the lock at once, even if the signal has aborted. Does nothing if it is lost. @param {CallOptions} [options] */
+  /**
+   * Lets others have the lock at once, even if the signal has aborted.
+   *
+   * If the lock was lost and your program has not seen that, the call fails with `NotApplied`, once: others may have held the lock while it
+   * worked. It has seen the loss if it has read `isLost`, `lost` or the state of that signal since then, if the signal has called a listener, or
+   * if `transact` has reported the loss.
+   * @param {CallOptions} [options]
+   */
   async release(options) {
-    checkArguments("lock.release", arguments);
-    this.#end("is lost, because it was released");
-    try {
-      await free(this.#calls, this.#held, options);
-    } catch (error) {
-      // The signal that has ended the work under the lock is often passed here, too.
-      if (!options?.signal?.aborted || error instanceof TypeError) throw error;
-      await free(this.#calls, this.#held, { timeoutMs: FREE_TIMEOUT }).catch(() => Promise.reject(error));
-    }
+    requireOptions("lock.release(options)", arguments, 0, CALL_OPTIONS);
+    const failure = await this.#release(options);
+    if (failure) throw failure.error;
   }
 
   /** Returns the key, the token and `isLost` for `JSON.stringify`. */
   toJSON() {
-    return { ...dataJson("key", Buffer.from(this.key)), token: number(this.token), isLost: this.isLost };
+    return { ...dataJson("key", Buffer.from(this.key)), token: number(this.token), isLost: this.#checkLost() };
   }
 
-  /** Releases the lock at the end of a block with `await using`. If that fails, it expires. */
+  /**
+   * Releases the lock at the end of a block with `await using`. If no server responds, it expires. A loss fails the block as it fails `release`;
+   * if the block has thrown, too, its error is `suppressed` in a `SuppressedError`.
+   */
   async [Symbol.asyncDispose]() {
-    await this.release().catch(() => {});
+    await this.#release();
+  }
+
+  /** Throws for a loss that the program has not seen, and returns any other failure. @param {CallOptions} [options] */
+  async #release(options) {
+    // A listener that is called from here on comes too late for the work.
+    const wasSeen = this.#isLossSeen;
+    const wasLost = this.#checkLost();
+    this.#end("is lost, because it was released");
+    let isLost = wasLost && this.#releases === 0;
+    let failure;
+    try {
+      const wasHeld = await this.#free(options).catch((error) => {
+        // The signal that has ended the work under the lock is often passed here, too.
+        if (!options?.signal?.aborted) throw error;
+        return this.#free({ timeoutMs: FREE_TIMEOUT }).catch(() => Promise.reject(error));
+      });
+      // The key can also be gone because of another release, or because it has expired since the work ended.
+      isLost = !wasHeld && (isLost || (this.#releases === 0 && uptimeMs() < this.#expiresAt));
+    } catch (error) {
+      failure = { error };
+    }
+    if (!isLost) return failure;
+    this.#abort();
+    this.#see();
+    if (wasSeen) return failure;
+    const reason = `the lock ${name(this.key)} is lost, so others may have held it while this program worked: check what it has written ` +
+      "meanwhile, and write through lock.transact";
+    throw new Failed(reason, { next: "end", cause: failure?.error }).toError();
+  }
+
+  /** @param {CallOptions} [options] */
+  async #free(options) {
+    let mayHaveDeleted = true;
+    this.#releases += 1;
+    try {
+      return (mayHaveDeleted = await free(this.#calls, this.#held, options));
+    } catch (error) {
+      mayHaveDeleted = !(error instanceof NotApplied);
+      throw error;
+    } finally {
+      if (!mayHaveDeleted) this.#releases -= 1;
+    }
   }
 
   /** @param {number} renewedAt */
   #keep(renewedAt) {
     const renewAt = renewedAt + third(this.#held.ttlMs);
     this.#lostAt = renewAt + third(this.#held.ttlMs);
+    this.#expiresAt = renewedAt + this.#held.ttlMs;
     this.#stopLosing();
     this.#stopLosing = atUptime(this.#lostAt, () => this.#lose());
     this.#stopRenewing = atUptime(renewAt, () => this.#renew());
   }
 
   async #renew() {
-    if (this.isLost) return;
+    if (this.#checkLost()) return;
     try {
       const renewedAt = await renew(this.#calls, this.#held, { timeoutMs: Math.max(1, this.#lostAt - uptimeMs()) });
       // What was lost stays so, even if the renewal still found the key.
-      if (this.#isOver || this.isLost) return;
+      if (this.#isOver || this.#checkLost()) return;
       if (renewedAt === undefined) this.#lose();
       else this.#keep(renewedAt);
     } catch {
@@ -250,10 +319,29 @@ class Lock {
     }
   }
 
+  #see = () => void (this.#isLossSeen = true);
+
+  /** Whether the lock is lost. If this process was busy or the machine suspended, its timers are late. */
+  #checkLost() {
+    if (uptimeMs() >= this.#lostAt) this.#lose();
+    return this.#isLost;
+  }
+
   #lose() {
     if (this.#isOver) return;
     this.#end("is lost");
-    this.#lost.abort(new Error(`the lock ${name(this.key)} is lost`));
+    this.#abort();
+  }
+
+  #abort() {
+    if (this.#isLost) return;
+    this.#isLost = true;
+    const { signal } = this.#lost;
+    if (getEventListeners(signal, "abort").length > 0) this.#see();
+    // The listeners are no part of the transaction that finds the loss.
+    outsideTransaction(() => this.#lost.abort(new Error(`the lock ${name(this.key)} is lost`)));
+    // The program may have kept the signal.
+    for (const property of ["aborted", "reason", "throwIfAborted"]) noteReads(signal, property, this.#see);
   }
 
   /** Stops the renewals and the transactions. @param {string} reason */

@@ -1,9 +1,9 @@
-// Warns of calls that the function of an update or transaction makes outside of `tx`.
+// Refuses the calls that the function of an update or transaction makes outside of `tx`.
 
 "use strict";
 
 const { AsyncLocalStorage } = require("node:async_hooks");
-const { refuseMore, requireFunction, warn } = require("./arguments.cjs");
+const { refuseMore, requireFunction } = require("./arguments.cjs");
 
 /**
  * One run of an async function. `owner` stands for all clients that share their connections.
@@ -15,8 +15,6 @@ const runs = new AsyncLocalStorage();
 let runCount = 0;
 /** The owner of the synchronous function that is running. @type {object | undefined} */
 let synchronousOwner;
-/** One call of the library can make others. */
-let isInCall = false;
 
 /** @template T, R @param {object | undefined} owner @param {(argument: T) => R} change @param {T} argument */
 function runSynchronous(owner, change, argument) {
@@ -64,44 +62,37 @@ function isInFunctionOf(owner) {
   return run !== undefined || owner === synchronousOwner;
 }
 
-/** Such as " at /app/shop.js:7:20". @param {Function} callee */
-function placeOfCall(callee) {
-  const holder = { stack: "" };
-  Error.captureStackTrace(holder, callee);
-  const [, place] = /^\s+at (?:async )?(?:.*? \()?(.+:\d+:\d+)\)?$/m.exec(`${holder.stack}`) ?? [];
-  return place ? ` at ${place}` : "";
-}
+/** The code of the errors for calls that a function must not make. */
+const CODE = "RAFTMAP_TRANSACTION";
 
-/** @param {string} call with its place @param {string} replacement */
-function warnOf(call, replacement) {
-  const problem = `${call} is no part of the transaction whose function calls it: the commit does not cover it, and each conflict repeats it`;
+/** @param {string} call @param {string} replacement */
+function refusal(call, replacement) {
+  const problem = `${call} is no part of the transaction whose function calls it: the commit would not cover it, and each conflict would repeat it`;
   const where = synchronousOwner ? " in client.transact((tx) => ...)" : "";
-  warn(`${problem}. Use ${replacement}${where}, or outsideTransaction(() => ...) if you mean it`, "RAFTMAP_TRANSACTION");
+  return Object.assign(new Error(`${problem}. Use ${replacement}${where}, or outsideTransaction(() => ...) if you mean it`), { code: CODE });
 }
 
 /**
- * Lets methods warn, once for each place, if the function of one of their owner's transactions calls them.
+ * Lets methods throw if the function of one of their owner's transactions calls them. A rejection would not do: the function may not await
+ * it, and would commit.
  * @template {object} T
  * @param {T} prototype
  * @param {string} name what the manual calls such an object
  * @param {(object: T) => object} ownerOf
  * @param {{ [Method in keyof T]?: string }} replacements what to use instead of each method
  */
-function warnInTransactions(prototype, name, ownerOf, replacements) {
+function refuseInTransactions(prototype, name, ownerOf, replacements) {
   for (const key of Reflect.ownKeys(replacements)) {
     const method = /** @type {Function} */ (Reflect.get(prototype, key));
     const call = typeof key === "string" ? `${name}.${key}` : `${name}[${key.description}]`;
     /** @this {T} */
     function checked() {
-      if ((runCount === 0 && !synchronousOwner) || isInCall) return Reflect.apply(method, this, arguments);
-      isInCall = true;
-      try {
-        const result = Reflect.apply(method, this, arguments);
-        if (isInFunctionOf(ownerOf(this))) warnOf(`${call}${placeOfCall(checked)}`, `${Reflect.get(replacements, key)}`);
-        return result;
-      } finally {
-        isInCall = false;
+      if ((runCount > 0 || synchronousOwner) && isInFunctionOf(ownerOf(this))) {
+        // `refuseNested` has other advice for these, because `outsideTransaction` does not allow them.
+        const isNested = synchronousOwner && (key === "update" || key === "transact") && [...arguments].some((given) => typeof given === "function");
+        if (!isNested) throw refusal(call, `${Reflect.get(replacements, key)}`);
       }
+      return Reflect.apply(method, this, arguments);
     }
     Object.defineProperties(checked, { name: { value: method.name }, length: { value: method.length } });
     Object.defineProperty(prototype, key, { value: checked });
@@ -109,10 +100,11 @@ function warnInTransactions(prototype, name, ownerOf, replacements) {
 }
 
 /**
- * Runs an action whose calls are meant to be no part of the surrounding update or transaction, so that they cause no warning. They take
- * effect at once, stay if the transaction fails, and are repeated each time its function runs.
+ * Runs an action whose calls are meant to be no part of the surrounding update or transaction. They take effect at once, stay if the
+ * transaction fails, and are repeated each time its function runs.
  *
- * Other such calls cause a warning with the code `RAFTMAP_TRANSACTION`, once for each place.
+ * Without it, such a call throws an `Error` with the code `RAFTMAP_TRANSACTION`, before it sends anything. So does a call of a task that the
+ * function has started, until the function ends.
  * @template R
  * @param {() => R} action
  * @returns {R}
@@ -124,6 +116,7 @@ function outsideTransaction(action) {
 }
 
 exports.AsyncFunction = AsyncFunction;
+exports.CODE = CODE;
 exports.outsideTransaction = outsideTransaction;
+exports.refuseInTransactions = refuseInTransactions;
 exports.runSynchronous = runSynchronous;
-exports.warnInTransactions = warnInTransactions;

@@ -3,15 +3,17 @@
 //
 //   testing/program.cjs   finds the program
 //   testing/process.cjs   starts and stops it
+//   testing/variables.cjs keeps child processes from real clusters
 
 "use strict";
 
 const process = require("node:process");
 const { kindOf, refuseMore } = require("./arguments.cjs");
 const { Client } = require("./client.cjs");
-const { isolate } = require("./isolation.cjs");
+const { VARIABLE, isolate } = require("./isolation.cjs");
 const { ServerProcess } = require("./testing/process.cjs");
 const { findProgram } = require("./testing/program.cjs");
+const { realEndpoints, updateVariables } = require("./testing/variables.cjs");
 
 /**
  * A real, empty server on free ports of this machine, without TLS or password.
@@ -34,8 +36,11 @@ const { findProgram } = require("./testing/program.cjs");
 
 /**
  * Starts a temporary server. It stops and deletes its data at the end of the test whose context you pass, at `stop()`, at the end of a block
- * with `await using`, or when this process exits or is killed. It does not keep the process running. Until it stops, the calls of clients that
- * may lead to a real cluster fail.
+ * with `await using`, or when this process exits or is killed. It does not keep the process running.
+ *
+ * Until it stops, the calls of clients that may lead to a real cluster fail, also in worker threads. Child processes that start meanwhile
+ * inherit this through `process.env`: it gets `RAFTMAP_ISOLATION`, and your `RAFTMAP_ENDPOINTS` is replaced by a text that no other program
+ * accepts. To lead a child to this server, pass it `environment`.
  *
  * The program is `RAFTMAP_BIN`, or else that of the package `raftmap-server`, or else `raftmap` on `PATH`.
  * @param {TestContext} [context] The argument of a test function in node:test or Vitest. The server stops before hooks that you add later.
@@ -67,10 +72,12 @@ function afterTest(context, hook) {
 async function start() {
   const child = new ServerProcess(findProgram());
   const { endpoint, redis, etcd } = await child.ready();
-  const endIsolation = isolate(endpoint, process.env.RAFTMAP_ENDPOINTS);
+  const endIsolation = isolate(endpoint, realEndpoints());
+  updateVariables();
   const client = new Client(endpoint);
   const stop = async () => {
     endIsolation();
+    updateVariables();
     client.close();
     await child.stop();
   };
@@ -89,7 +96,7 @@ async function start() {
 
 /** @param {string} endpoint */
 function environmentFor(endpoint) {
-  const kept = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("RAFTMAP_") || name === "RAFTMAP_BIN"));
+  const kept = Object.fromEntries(Object.entries(process.env).filter(([name]) => !name.startsWith("RAFTMAP_") || ["RAFTMAP_BIN", VARIABLE].includes(name)));
   return { ...kept, ...proxyExemption(kept), RAFTMAP_ENDPOINTS: endpoint, RAFTMAP_INSECURE: "true" };
 }
 

@@ -3,7 +3,7 @@
 "use strict";
 
 const { setTimeout: sleep } = require("node:timers/promises");
-const { kindOf, requireArray } = require("./arguments.cjs");
+const { isRecord, kindOf, requireArray } = require("./arguments.cjs");
 const { uptimeMs } = require("./clock.cjs");
 const { entryIn } = require("./data.cjs");
 const { withJson } = require("./json.cjs");
@@ -21,11 +21,13 @@ const WAIT_AT_ONCE = 20_000;
 const PAUSE_FIRST = 10;
 const PAUSE_MAX = 500;
 
-/** JSON would leave a function out, and the transaction would succeed without it. @param {unknown[]} list @param {string} items */
+/** JSON would leave a function out, and the transaction would succeed without it. @param {unknown[]} list @param {"conditions" | "operations"} items */
 function checkList(list, items) {
   requireArray(list, "transact", items);
-  const at = list.findIndex((item) => typeof item !== "object" || item === null || "then" in item);
-  if (at >= 0) throw new TypeError(`transact needs an array of ${items}, but item ${at + 1} is ${kindOf(list[at])}`);
+  for (const [at, item] of list.entries()) {
+    const kind = !isRecord(item) || "then" in item ? kindOf(item) : `one of the ${"key" in item ? "conditions" : "operations"}`;
+    if (kind !== `one of the ${items}`) throw new TypeError(`transact needs an array of ${items}, but item ${at + 1} is ${kind}`);
+  }
 }
 
 /**

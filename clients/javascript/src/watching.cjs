@@ -50,7 +50,7 @@ class Watching {
     return this.#watch.revision;
   }
 
-  /** The cluster's time, as in `Changes.timeMs`. It also rises while nothing changes. */
+  /** The cluster's time, as in `Changes.timeMs`. It can also rise while nothing changes. */
   get timeMs() {
     return this.#watch.timeMs;
   }
@@ -69,20 +69,35 @@ class Watching {
 
   /** @returns {Promise<IteratorResult<Changes, void>>} */
   async #next() {
+    for (let step; (step = await this.#poll(WAIT_MS)); ) {
+      if (step.changes) return { done: false, value: step.changes };
+    }
+    return { done: true, value: undefined };
+  }
+
+  /** For a mirror, which also needs the confirmations without changes. @internal @param {Watching} watching @param {number} [waitMs] */
+  static poll(watching, waitMs = WAIT_MS) {
+    return watching.#poll(waitMs);
+  }
+
+  /** Waits until a server confirms that nothing is missing. Nothing once the watch has ended. @param {number} waitMs */
+  async #poll(waitMs) {
     while (!this.#isClosed()) {
       const { attemptTimeoutMs } = this.#options;
       try {
-        const { page, isSlow } = await this.#page({ ...this.#watch.message, waitMs: WAIT_MS }, this.#options);
+        const { page, isSlow } = await this.#page({ ...this.#watch.message, waitMs }, this.#options);
         const changes = page && this.#watch.take(page);
-        if (page && page.through !== "0") this.#confirmedAt = uptimeMs();
-        if (changes) return { done: false, value: changes };
+        if (Number(page?.through) > 0) {
+          this.#confirmedAt = uptimeMs();
+          return { changes: /** @type {Changes | undefined} */ (changes) };
+        }
         // The page is too large for the time that it had.
         if (isSlow) this.#options = { ...this.#options, attemptTimeoutMs: Math.min(2 * attemptTimeoutMs, ATTEMPT_TIMEOUT_MAX_MS) };
       } catch (error) {
         if (!this.#isClosed()) throw error;
       }
     }
-    return { done: true, value: undefined };
+    return undefined;
   }
 
   /** Ends the watch, as `break` does. @returns {Promise<IteratorResult<Changes, void>>} */

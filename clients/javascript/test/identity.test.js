@@ -1,14 +1,17 @@
 // A client stays with its cluster.
 
 import assert from "node:assert/strict";
+import { cp, rename } from "node:fs/promises";
 import { test } from "node:test";
-import { Client, NotApplied, put } from "raftmap";
+import { Client, NotApplied } from "raftmap";
 import { Cluster, until } from "./servers.js";
 
 const ONE = { size: 1, insecure: true };
+const timeoutMs = 60_000;
+const OTHER_CLUSTER = { name: "NotApplied", code: "NODE_UNFIT", message: /belong to another cluster, and this client stays with its own.*restart the program/ };
 
 function connect(context, addresses) {
-  const client = new Client(addresses, { timeoutMs: 60_000 });
+  const client = new Client(addresses, { timeoutMs });
   context.after(() => client.close());
   return client;
 }
@@ -24,39 +27,44 @@ test("a learned address that leads to another cluster is not used", async (conte
 });
 
 for (const kind of ["new", "restored"]) {
-  test(`in a ${kind} cluster, calls continue, mirrors start again, and locks are lost`, async (context) => {
+  test(`while a ${kind} cluster responds, calls fail and say why, until the client's own returns`, async (context) => {
     const cluster = await Cluster.start(context, ONE);
     const client = connect(context, cluster.addresses);
-    for (let n = 0; n < 20; n += 1) await client.put("key/old", "1");
-    const lock = await client.lock("lock", { ttlMs: 600_000 });
-    const mirror = await client.mirror("key/");
+    const map = client.typed("m");
+    await map.set("a", 1);
+    const [mirror, watch] = [await map.mirror({}, { timeoutMs: 2000 }), map.watch({}, { timeoutMs: 2000 })];
+    await watch.next();
+    await cluster.kill(1);
+    await cp(cluster.file("data-1"), cluster.file("copy"), { recursive: true });
+    await rename(cluster.file("data-1"), cluster.file("own"));
+    await rename(cluster.file("copy"), cluster.file("data-1"));
     await cluster.replace(kind);
-    await until("the lock is lost", () => lock.isLost);
-    assert.equal((await lock.transact([put("key/guarded", "1")])).succeeded, false);
-    await lock.release();
-    await client.put("key/new", "2");
-    await until("the mirror has the new key", () => mirror.get("key/new"));
-    assert.deepEqual([mirror.get("key/old"), mirror.get("key/guarded")].map(Boolean), [kind === "restored", false]);
-    assert.equal(await client.typed("counts").update("n", () => 1), 1);
-    await (await client.lock("another lock")).release();
+
+    await until("the mirror is refused", () => (assert.throws(() => mirror.get("a"), OTHER_CLUSTER), true));
+    const soon = { timeoutMs: 1000 };
+    await Promise.all([
+      map.set("b", 1, soon), map.get("a", soon), map.stale().get("a", soon), map.keys(soon).then(), map.size(soon), map.update("b", () => 1, soon),
+      client.transact((tx) => tx.get(map, "a"), soon), client.lock("lock", soon), watch.next(),
+    ].map((call) => assert.rejects(call, OTHER_CLUSTER)));
+    assert.equal((await cluster.command("count", "--map", "m")).trim(), kind === "new" ? "0" : "1");
+
+    await cluster.kill(1);
+    await rename(cluster.file("data-1"), cluster.file("other"));
+    await rename(cluster.file("own"), cluster.file("data-1"));
+    await cluster.revive(1);
+    assert.equal(await map.update("a", (count) => count + 1), 2);
+    await until("the mirror has continued", () => mirror.get("a") === 2);
+    await until("the watch has continued", async () => (await watch.next()).value.changes.some(({ value }) => value === 2));
   });
 }
 
-test("a stale map does not wait for the revisions of a replaced cluster", async (context) => {
-  const cluster = await Cluster.start(context, ONE);
-  const stale = connect(context, cluster.addresses).typed("counts").stale();
-  for (let n = 0; n < 20; n += 1) await stale.set("n", n);
-  await cluster.replace("new");
-  assert.equal(await stale.get("n"), undefined);
-  await stale.set("n", 20);
-  assert.deepEqual(await stale.entries(), [["n", 20]]);
-});
-
-test("a client leaves a survivor without a majority when its endpoint leads to a new cluster", async (context) => {
-  const old = await Cluster.start(context, { insecure: true });
-  const client = connect(context, [old.addresses[0]]);
-  await client.put("key", "old");
-  await Promise.all([old.kill(1), old.kill(2)]);
-  await Cluster.start(context, { ...ONE, listen: [old.addresses[0]] });
-  assert.equal(await client.get("key"), undefined);
+test("an endpoint that leads to a new cluster fails no call while the client's own works", async (context) => {
+  const own = await Cluster.start(context, { insecure: true });
+  const client = connect(context, own.addresses);
+  await client.put("key", "own");
+  await own.kill(1);
+  await Cluster.start(context, { ...ONE, listen: [own.addresses[0]] });
+  for (let n = 0; n < 20; n += 1) assert.equal((await client.get("key", { stale: n % 2 === 0, minRevision: await client.put("n", "") })).valueText, "own");
+  await own.kill(2);
+  await assert.rejects(client.get("key", { timeoutMs: 1000 }), NotApplied);
 });

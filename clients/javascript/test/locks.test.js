@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import os from "node:os";
 import { after, test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
 import { Client, NotApplied, NotFree, add, del, exists, get, put } from "raftmap";
 import { startProxy } from "./proxy.js";
 import { Cluster, until } from "./servers.js";
@@ -199,4 +200,60 @@ test("a release with the signal that has ended the work frees the lock at once",
   abort.abort();
   await lock.release({ signal: abort.signal });
   assert.equal(await other.get("aborted"), undefined);
+});
+
+const LOST = { name: "NotApplied", message: /^the lock "\w+" is lost/ };
+
+test("a loss that the program has not seen fails the release or the block, once", async () => {
+  const lock = await client.lock("unseen", { ttlMs: 600_000 });
+  assert.deepEqual([lock.isLost, lock.lost.aborted], [false, false]);
+  await sleep(0, undefined, { signal: lock.lost });
+  await other.delete("unseen");
+  await assert.rejects(lock.release(), LOST);
+  await lock.release();
+  assert.equal(lock.isLost, true);
+
+  const block = async (work) => {
+    await using held = await client.lock("unseen", { ttlMs: 600_000 });
+    await other.delete("unseen");
+    await work(held);
+  };
+  await assert.rejects(block((held) => held.transact([put("x", "")]).then(() => JSON.stringify(held))), LOST);
+  const own = new Error("the block's own");
+  await assert.rejects(block(() => Promise.reject(own)), { name: "SuppressedError", suppressed: own });
+});
+
+test("a loss that the program has seen does not", async () => {
+  const map = client.typed("seen");
+  const lose = (lock) => lock.transact([put("x", "")]);
+  for (const look of [
+    async (lock) => (await lose(lock), lock.isLost),
+    async (lock) => !(await lose(lock)).succeeded,
+    async (lock, signal) => (await lose(lock), signal.aborted),
+    (lock, signal) => Promise.all([sleep(timeoutMs, false, { signal }).catch(() => true), lose(lock)]).then(([isTold]) => isTold),
+    (lock) => lock.transact((tx) => tx.set(map, "a", 1)).catch((error) => error instanceof NotApplied),
+  ]) {
+    await using lock = await client.lock("seen", { ttlMs: 600_000 });
+    const signal = lock.lost;
+    await other.delete("seen");
+    assert.equal(await look(lock, signal), true);
+  }
+});
+
+test("a lock that was held to the end is released without an error, also again", async (context) => {
+  const alone = await Cluster.start(context, { size: 1, insecure: true });
+  const proxy = await startProxy(context, alone.addresses[0]);
+  const [far, near] = [proxy.address, alone.addresses].map((endpoints) => clientOf(context, endpoints, { discover: false }));
+  for (const isAborted of [false, true]) {
+    const lock = await far.lock("lock", { ttlMs: 600_000 });
+    const abort = new AbortController();
+    proxy.withhold();
+    const released = lock.release({ signal: abort.signal });
+    await until("the key is gone", async () => !await near.get("lock"));
+    proxy.cut();
+    if (isAborted) abort.abort();
+    await released;
+    await lock.release();
+    assert.equal(lock.isLost, false);
+  }
 });

@@ -10,6 +10,7 @@ import process from "node:process";
 import { afterEach, beforeEach, test } from "node:test";
 import { fileURLToPath } from "node:url";
 import { promisify } from "node:util";
+import { Worker } from "node:worker_threads";
 import { Client } from "raftmap";
 import { testServer } from "raftmap/testing";
 import { Cluster, PATIENCE_MS, until } from "./servers.js";
@@ -115,6 +116,45 @@ test("only test servers and a test's own local ports are reached", async (contex
   await until("the mirror has continued", () => `${mirror.keys()}` === "apples,pears,plums");
 });
 
+/** The text of a function that writes to the cluster of the variables, or to other endpoints, and returns how that has ended. */
+const WRITE = `async (endpoints) => {
+  const { Client } = require("raftmap");
+  const client = endpoints ? new Client(endpoints, { timeoutMs: 60000 }) : Client.fromEnvironment({ timeoutMs: 60000 });
+  return await client.put("written", "1").then(() => "written", (error) => error.message).finally(() => client.close());
+}`;
+const REFUSED = /^a test server is running/;
+
+test("worker threads and child processes do not reach a real cluster either", async (context) => {
+  const real = await Cluster.start(context, { size: 1, insecure: true });
+  Object.assign(process.env, real.environment);
+  const before = { ...process.env };
+  const startWorker = (options) => {
+    const program = `const { parentPort } = require("node:worker_threads");
+      parentPort.on("message", async (endpoints) => parentPort.postMessage(await (${WRITE})(endpoints)));`;
+    const worker = new Worker(program, { eval: true, ...options });
+    context.after(() => worker.terminate());
+    return async (endpoints) => (worker.postMessage(endpoints), (await once(worker, "message"))[0]);
+  };
+  const inChild = async (endpoints, env) => {
+    return (await promisify(execFile)(process.execPath, ["--eval", `(${WRITE})(${JSON.stringify(endpoints)}).then(console.log)`], { env })).stdout;
+  };
+  const earlier = startWorker();
+
+  const server = await testServer(context);
+  const later = startWorker();
+  for (const write of [earlier, later, inChild]) assert.match(await write(), REFUSED);
+  assert.match(await startWorker({ env: {} })(real.addresses), REFUSED);
+  assert.match(await inChild(real.addresses, server.environment), REFUSED);
+  await assert.rejects(inChild(undefined, { RAFTMAP_ENDPOINTS: process.env.RAFTMAP_ENDPOINTS, RAFTMAP_INSECURE: "true" }), /is not an endpoint/);
+  await assert.rejects(run(`${original.RAFTMAP_BIN}`, "put", "written", "1"), /pass-server.environment/);
+  assert.deepEqual([await earlier(server.endpoint), await inChild(undefined, server.environment)], ["written", "written\n"]);
+  assert.equal((await real.command("count")).trim(), "0");
+
+  await server.stop();
+  assert.deepEqual({ ...process.env }, before);
+  assert.deepEqual([await earlier(), await later()], ["written", "written"]);
+});
+
 test("concurrent servers are independent, and stop with their contexts under fake timers", async (context) => {
   context.mock.timers.enable();
   /** @type {(() => Promise<void>)[]} */
@@ -197,6 +237,9 @@ test("the program is found in order", async () => {
   await assert.rejects(run(process.execPath, "--eval", windows), /WSL or in a Linux container/);
 });
 
+/** Jest gives each test file a copy of `process.env`, which its children do not inherit. */
+const CHILD_IS_ISOLATED = `it("isolates a child", () => assert.ok(require("node:child_process").execSync("echo $RAFTMAP_ISOLATION").includes("port")));`;
+
 /** The files of each project, its command, and what that prints. @type {Record<string, [Record<string, string>, string[], RegExp]>} */
 const PROJECTS = {
   "node:test": [{ "stock.test.mjs": withContext }, ["node", "--test"], /pass 1\n/],
@@ -206,9 +249,9 @@ const PROJECTS = {
     /Tests +1 passed/,
   ],
   "Jest's workers": [
-    { "a.test.js": withHooks, "b.test.js": withHooks },
+    { "a.test.js": withHooks, "b.test.js": withHooks + CHILD_IS_ISOLATED },
     ["jest", "--maxWorkers=2", "--no-cache", "--transform={}", '--fakeTimers={"enableGlobally":true}', `--testTimeout=${PATIENCE_MS}`],
-    /Tests: +2 passed/,
+    /Tests: +3 passed/,
   ],
   "Mocha": [{ "test.js": withHooks }, ["mocha", `--timeout=${PATIENCE_MS}`], /1 passing/],
   "await using": [

@@ -279,3 +279,24 @@ test("64 callers book overlapping hours while leaders are killed: none overlap, 
   assert.deepEqual(minutes.filter((minute, at) => minute - minutes[at - 1] < 60), []);
   assert.ok(stored.length >= 9 * 6);
 });
+
+test("a map deletes a range atomically, beside a busy writer", async () => {
+  const [map, rival] = [client, other].map((one) => one.typed("carts"));
+  await map.setMany(Array.from({ length: 2000 }, (_, at) => [`ann/item-${at}`, 1]));
+  let count = 0;
+  const addItem = () => rival.setMany([[`ann/new-${++count}`, 1], [`ann/total-${count}`, 1]]);
+  await whileBusy([addItem], () => map.deleteRange({ prefix: "ann/" }));
+  const left = await map.keys();
+  assert.deepEqual(left.filter((key) => !key.includes("total")), left.filter((key) => key.includes("total")).map((key) => key.replace("total", "new")));
+});
+
+test("a range that does not fit one request is refused as a whole, and deleted with a limit", async () => {
+  const map = client.typed("backlog", { keys: "number" });
+  for (const first of [0, 6000]) await map.setMany(Array.from({ length: 6000 }, (_, at) => [first + at, 1]));
+  const refusal = { name: "NotApplied", code: "TOO_LARGE", message: /pass a limit, such as \{ limit: 1000 \}, and repeat the call until it returns 0/ };
+  await assert.rejects(map.deleteRange({ start: 0 }), refusal);
+  await assert.rejects(client.transact((tx) => tx.deleteRange(map, {})), refusal);
+  assert.deepEqual([await map.deleteRange({ start: 0, end: undefined }, { limit: 2000 }), await map.deleteRange({ start: 0 })], [2000, 10_000]);
+  for (let at = 0; at < 5; at += 1) await client.map("backlog").put(`large ${at}`, Buffer.alloc(1 << 20));
+  assert.equal(await client.typed("backlog").deleteRange({ prefix: "large" }), 5);
+});

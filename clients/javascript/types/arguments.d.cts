@@ -1,63 +1,26 @@
-export { checkArguments };
+export { BOUNDS };
+export { isPlain };
+export { isRange };
 export { isRecord };
 export { kindOf };
+export { positive };
 export { refuseMore };
 export { requireArray };
 export { requireFunction };
+export { requireInteger };
 export { requireOptions };
-export { warn };
-/** The calls that warn, with their parameters. */
-declare const PARAMETERS: {
-    "new Client": string[];
-    "Client.fromEnvironment": string[];
-    "client.clear": string[];
-    "client.compareAndSwap": string[];
-    "client.delete": string[];
-    "client.deleteMany": string[];
-    "client.exchange": string[];
-    "client.get": string[];
-    "client.getMany": string[];
-    "client.lead": string[];
-    "client.lock": string[];
-    "client.map": string[];
-    "client.maps": string[];
-    "client.members": string[];
-    "client.mirror": string[];
-    "client.pop": string[];
-    "client.put": string[];
-    "client.putMany": string[];
-    "client.scan": string[];
-    "client.transact": string[];
-    "client.watch": string[];
-    "lock.release": string[];
-    "lock.transact": string[];
-    "mirror.changed": never[];
-    "mirror.entries": never[];
-    "mirror.get": string[];
-    absent: string[];
-    add: string[];
-    del: string[];
-    exists: string[];
-    extend: string[];
-    get: string[];
-    hasRevision: string[];
-    hasValue: string[];
-    present: string[];
-    put: string[];
-    readCertificates: string[];
-};
-/** Warns once of each mistake. The message must not contain values, or there would be no end of them. @param {string} message */
-declare function warn(message: string, code?: string): void;
+export { withoutIndex };
 /** Whether it can be options or a range. @param {unknown} value @returns {value is Record<string, any>} */
 declare const isRecord: (value: unknown) => value is Record<string, any>;
+/** Whether an object is of no class, also if it is from another realm. @param {object} value */
+declare function isPlain(value: object): boolean;
+declare const BOUNDS: string[];
+/** An instance without bounds, such as an ID with private fields, would cover all keys. @param {unknown} value */
+declare const isRange: (value: unknown) => boolean;
 /** Such as "a number" or "a Date". @param {unknown} value */
 declare function kindOf(value: unknown): string;
-/**
- * Warns of what a call ignores or misreads, and throws if it would lose an expiry.
- * @param {keyof typeof PARAMETERS} call
- * @param {ArrayLike<any>} given
- */
-declare function checkArguments(call: keyof typeof PARAMETERS, given: ArrayLike<any>): void;
+/** The arguments of a call, without the index and the array that `keys.map(del)` adds. @param {ArrayLike<any>} given */
+declare function withoutIndex(given: ArrayLike<any>): ArrayLike<any>;
 /**
  * Throws if a call has more arguments than it takes.
  * @param {string} call with its parameters, such as `get(key, options)`
@@ -69,6 +32,10 @@ declare function refuseMore(call: string, given: ArrayLike<unknown>, count: numb
 declare function requireFunction(given: unknown, call: string): void;
 /** @param {unknown} given @param {string} call @param {string} items such as "keys" */
 declare function requireArray(given: unknown, call: string, items: string): void;
+/** A number beyond the safe integers has been rounded. @param {unknown} given @param {string} name */
+declare function requireInteger(given: unknown, name: string): void;
+/** @param {string} name @param {number} number */
+declare function positive(name: string, number: number): number;
 /**
  * Throws unless the last argument of a call is left out, or has only these options, each with its type.
  * @param {string} call with its parameters, such as `get(key, options)`

@@ -15,8 +15,6 @@ declare class Calls {
     inMap(name: string): Calls;
     /** The same calls, but they do not wait for their turn: a lock would be lost meanwhile. @returns {Calls} */
     get atOnce(): Calls;
-    /** The same calls, but they fail once another cluster has replaced the current one, whose revisions they name. @returns {Calls} */
-    get pinned(): Calls;
     /** The cluster that these calls go to. */
     get home(): import("./home.cjs").Home;
     /** Calls on behalf of several clients that share the connections, which do not end with any one of them. @returns {Calls} */
@@ -68,13 +66,11 @@ declare class Calls {
     count(options: import("./client.cjs").ReadOptions, range?: import("./data.cjs").Range): Promise<number>;
     /**
      * Reads pages of a watch, at one server as long as that works.
-     * @returns {(message: Message, options: CallOptions) => Promise<{ page: any, isSlow: boolean, isReplaced?: boolean }>}
+     * @returns {(message: Message, options: CallOptions) => Promise<{ page: any, isSlow: boolean }>}
      *   `isSlow`: there is no page, but the server is there: it takes longer.
-     *   `isReplaced`: there is no page, because the position belongs to a cluster that was replaced.
      */
     watcher(): (message: Message, options: CallOptions) => Promise<{
         page: any;
         isSlow: boolean;
-        isReplaced?: boolean;
     }>;
 }

@@ -1,5 +1,6 @@
 export { Client };
 import { Mirror } from "./mirror.cjs";
+import { Scan, scanOf } from "./scan.cjs";
 import { TypedMap } from "./typed/map.cjs";
 import { Watching } from "./watching.cjs";
 export type Data = import("./data.cjs").Data;
@@ -204,9 +205,10 @@ export type Member = {
  * is sent. A call that fails ends with `NotApplied` or `OutcomeUnknown`. An idle client does not keep the process running.
  *
  * `typed` returns a map that converts keys and values. The client's own calls work with bytes and revisions. `JSON.stringify` writes their
- * results like `raftmap --json`, in camelCase. If one of them ignores or converts an argument, such as a revision that is given as text, it
- * prints a warning with the code `RAFTMAP_ARGUMENT`, once; `node --trace-warnings` shows its place. A number in the place of a put's options
- * causes a `TypeError`, because the key would never expire.
+ * results like `raftmap --json`, in camelCase. An argument in the wrong place or of the wrong type causes a `TypeError`, before anything
+ * is sent.
+ *
+ * A client stays with the first cluster that it reaches. While only another one responds, calls fail with the code `NODE_UNFIT`.
  *
  * Calls that start in one iteration of the event loop share a message, but each succeeds or fails on its own. At most 200 calls and 8 MiB of
  * writes are in progress at once. Others wait in a queue, except transactions with `waitMs`.
@@ -227,7 +229,7 @@ declare class Client {
      * Creates a client with the variables of the command `raftmap`: `RAFTMAP_ENDPOINTS`, with `RAFTMAP_CERTS` and `RAFTMAP_AS`, or `RAFTMAP_CA`,
      * `RAFTMAP_CERT` and `RAFTMAP_KEY`, or `RAFTMAP_TOKEN` or `RAFTMAP_TOKEN_FILE`, or `RAFTMAP_INSECURE`; and `RAFTMAP_TIMEOUT_MS`
      * and `RAFTMAP_MAP`.
-     * @param {ClientOptions} [options] These take precedence.
+     * @param {ClientOptions} [options] These take precedence, unless they are `undefined`.
      */
     static fromEnvironment(options?: ClientOptions): Client;
     /**
@@ -289,7 +291,7 @@ declare class Client {
      *
      * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
      *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
-     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`.
+     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`, and a write refuses one from `JSON.rawJSON`.
      *
      * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in
      * exponent notation.
@@ -352,7 +354,7 @@ declare class Client {
      *
      * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
      *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
-     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`.
+     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`, and a write refuses one from `JSON.rawJSON`.
      *
      * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in
      * exponent notation.
@@ -415,7 +417,7 @@ declare class Client {
      *
      * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
      *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
-     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`.
+     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`, and a write refuses one from `JSON.rawJSON`.
      *
      * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in
      * exponent notation.
@@ -478,7 +480,7 @@ declare class Client {
      *
      * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
      *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
-     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`.
+     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`, and a write refuses one from `JSON.rawJSON`.
      *
      * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in
      * exponent notation.
@@ -541,7 +543,7 @@ declare class Client {
      *
      * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
      *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
-     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`.
+     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`, and a write refuses one from `JSON.rawJSON`.
      *
      * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in
      * exponent notation.
@@ -604,7 +606,7 @@ declare class Client {
      *
      * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
      *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
-     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`.
+     * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`, and a write refuses one from `JSON.rawJSON`.
      *
      * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in
      * exponent notation.
@@ -634,6 +636,8 @@ declare class Client {
     put(key: Data, value: Data, { ttlMs, ...options }?: PutOptions): Promise<bigint>;
     /**
      * Sets several keys in one atomic step, and returns the revision. With `returnPrevious`, `previous` has the replaced entries.
+     *
+     * You can pass entries that you have read. One that expires needs a new `ttlMs`, or causes a `TypeError`.
      * @param {NewEntry[]} entries
      * @param {WriteManyOptions} [options]
      * @returns {Promise<{ revision: bigint, previous: (Entry | undefined)[] }>}
@@ -752,8 +756,9 @@ declare class Client {
      * `await client.scan("user/")` for an array.
      * @param {Data | Range} [range] A prefix, or a range. Everything by default.
      * @param {ScanOptions} [options]
+     * @returns {Scan}
      */
-    scan(range?: Data | Range, options?: ScanOptions): import("./scan.cjs").Scan<import("./data.cjs").Entry>;
+    scan(range?: Data | Range, options?: ScanOptions): Scan;
     /**
      * Returns the entries of a range, then every change to them, as they come: `for await (const { changes } of client.watch("user/"))`.
      *
@@ -762,7 +767,7 @@ declare class Client {
      * @param {Data | Range} [range] A prefix, or a range. Everything by default.
      * @param {WatchOptions} [options]
      */
-    watch(range?: Data | Range, { after, keysOnly, timeoutMs, signal, ...others }?: WatchOptions): Watching;
+    watch(range?: Data | Range, { after, keysOnly, timeoutMs, signal }?: WatchOptions): Watching;
     /**
      * Keeps a copy of the entries whose keys begin with a prefix in memory. Returns once it is complete.
      * @param {Data | Range} [prefix] A prefix, or a range. Everything by default.

@@ -28,7 +28,6 @@ declare class Connection {
                 identity: string;
                 name: string;
             };
-            hasLeader: boolean;
             members: string[];
         };
     }>;

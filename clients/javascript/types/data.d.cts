@@ -2,7 +2,6 @@ export { CALL_OPTIONS };
 export { READ_OPTIONS };
 export { absent };
 export { add };
-export { check };
 export { del };
 export { Entry };
 export { entryIn };
@@ -13,7 +12,6 @@ export { get };
 export { hasRevision };
 export { hasValue };
 export { keyMessage };
-export { positive };
 export { present };
 export { put };
 export { putMessage };
@@ -44,17 +42,6 @@ declare function toBytes(data: Data, what: string): Bytes;
 declare const keyMessage: (key: Data) => string;
 /** @param {Data} value */
 declare const valueMessage: (value: Data) => string;
-/**
- * @param {string} name
- * @param {number} number
- */
-declare function positive(name: string, number: number): number;
-/**
- * A misspelled option would be ignored, and an expiry with it.
- * @param {object} options
- * @param {string[]} names
- */
-declare function check(options: object, names: string[]): void;
 /** What all calls take. */
 declare const CALL_OPTIONS: string[];
 declare const READ_OPTIONS: string[];

@@ -36,7 +36,7 @@ export type LockOptions = CallOptions & OwnLockOptions;
  * @param {Data} key
  * @param {LockOptions} options
  */
-declare function take(calls: Requests, key: Data, options: LockOptions): Promise<Lock>;
+declare function take(calls: Requests, key: Data, { ttlMs, value, waitMs, ...options }: LockOptions): Promise<Lock>;
 /**
  * A lock that this program holds. The client renews it three times within its `ttlMs`, until it is released or lost.
  *
@@ -55,7 +55,7 @@ declare class Lock {
     get token(): bigint;
     /**
      * Aborts when the lock is lost, or may be: when no renewal has succeeded for two thirds of its `ttlMs`. Pass it to the work
-     * that needs the lock. A release does not abort it.
+     * that needs the lock. A release aborts it only if it finds the lock lost.
      * @returns {AbortSignal}
      */
     get lost(): AbortSignal;
@@ -103,13 +103,23 @@ declare class Lock {
      * @returns {Promise<unknown>}
      */
     transact(then: import("./data.cjs").Operation[], options?: CallOptions): Promise<import("./client.cjs").TransactionResult>;
-    /** Lets others have the lock at once, even if the signal has aborted. Does nothing if it is lost. @param {CallOptions} [options] */
+    /**
+     * Lets others have the lock at once, even if the signal has aborted.
+     *
+     * If the lock was lost and your program has not seen that, the call fails with `NotApplied`, once: others may have held the lock while it
+     * worked. It has seen the loss if it has read `isLost`, `lost` or the state of that signal since then, if the signal has called a listener, or
+     * if `transact` has reported the loss.
+     * @param {CallOptions} [options]
+     */
     release(options?: CallOptions): Promise<void>;
     /** Returns the key, the token and `isLost` for `JSON.stringify`. */
     toJSON(): {
         token: string | number;
         isLost: boolean;
     };
-    /** Releases the lock at the end of a block with `await using`. If that fails, it expires. */
+    /**
+     * Releases the lock at the end of a block with `await using`. If no server responds, it expires. A loss fails the block as it fails `release`;
+     * if the block has thrown, too, its error is `suppressed` in a `SuppressedError`.
+     */
     [Symbol.asyncDispose](): Promise<void>;
 }

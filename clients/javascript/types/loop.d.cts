@@ -3,7 +3,6 @@ export { Loop };
 import { Limit } from "./waiting.cjs";
 declare const FIRST_PAGE_BYTES: number;
 export type EntryMessage = import("./data.cjs").EntryMessage;
-export type Home = import("./home.cjs").Home;
 export type Opened = import("./ranges.cjs").Opened;
 export type ScanMessage = {
     start?: string;
@@ -19,7 +18,7 @@ export type Page = {
     done?: boolean;
 };
 export type Requests = {
-    open: (scan: ScanMessage, home?: Home) => Promise<Opened>;
+    open: (scan: ScanMessage) => Promise<Opened>;
     next: (stream: Opened["stream"]) => Promise<Page>;
     /**
      * Counts the loop as open, and lets the signal and `close` stop the limit. Returns
@@ -28,13 +27,12 @@ export type Requests = {
     enter: (loop: Loop, limit: Limit) => () => void;
 };
 /** @typedef {import("./data.cjs").EntryMessage} EntryMessage */
-/** @typedef {import("./home.cjs").Home} Home */
 /** @typedef {import("./ranges.cjs").Opened} Opened */
 /** @typedef {{ start?: string, end?: string, limit?: number, reverse?: boolean, keysOnly?: boolean, minRevision?: string }} ScanMessage */
 /** @typedef {{ revision?: string, entries?: EntryMessage[], done?: boolean }} Page */
 /**
  * @typedef {object} Requests
- * @property {(scan: ScanMessage, home?: Home) => Promise<Opened>} open
+ * @property {(scan: ScanMessage) => Promise<Opened>} open
  * @property {(stream: Opened["stream"]) => Promise<Page>} next
  * @property {(loop: Loop, limit: Limit) => () => void} enter Counts the loop as open, and lets the signal and `close` stop the limit. Returns
  *   what takes that back.

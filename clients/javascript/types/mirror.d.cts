@@ -1,19 +1,32 @@
 export { Mirror };
 export type Data = import("./data.cjs").Data;
 export type Entry = import("./data.cjs").Entry;
-export type Watching = import("./watching.cjs").Watching;
+export type Requests = import("./watching.cjs").Watcher & Pick<import("./typed/store.cjs").Requests, "answer" | "readCluster">;
 /**
  * A copy of the entries under a prefix. It is kept up to date until `close()`. Until then, it keeps the process running. Reads use no
- * network.
+ * network, and never return an entry that has expired.
+ *
+ * After an error, the mirror prints one warning with the code `RAFTMAP_MIRROR`, and keeps trying. While the servers are out of reach, reads
+ * return the copy, and `ageMs` grows. While they refuse the client, or belong to another cluster, reads throw that error.
  */
 declare class Mirror {
     #private;
     /**
-     * @param {Watching} watching
-     * @param {import("./watch.cjs").Changes} first
-     * @param {AbortController} abort what ends the watch
+     * Returns a mirror once it is complete.
+     * @internal
+     * @param {Requests} calls
+     * @param {import("./watch.cjs").Watch} watch
+     * @param {{ timeoutMs: number, attemptTimeoutMs: number }} options
      */
-    constructor(watching: Watching, first: import("./watch.cjs").Changes, abort: AbortController);
+    static load(calls: Requests, watch: import("./watch.cjs").Watch, options: {
+        timeoutMs: number;
+        attemptTimeoutMs: number;
+    }): Promise<Mirror>;
+    /** @param {Requests} calls @param {import("./watch.cjs").Watch} watch @param {{ timeoutMs: number, attemptTimeoutMs: number }} options */
+    constructor(calls: Requests, watch: import("./watch.cjs").Watch, options: {
+        timeoutMs: number;
+        attemptTimeoutMs: number;
+    });
     /** Returns the entry of a key, or `undefined` if the key does not exist. @param {Data} key @returns {Entry | undefined} */
     get(key: Data): Entry | undefined;
     /** Returns all entries, in key order. @returns {Entry[]} */
@@ -25,7 +38,7 @@ declare class Mirror {
     /**
      * Waits until something has changed since the last call, and returns the revision; `undefined` once the mirror is closed.
      *
-     * If no server answers, it ends with `NotApplied`. The mirror keeps what it has, and continues when one does.
+     * If no server responds, or the servers refuse the client, it fails with `NotApplied`. The mirror keeps trying.
      * @returns {Promise<bigint | undefined>}
      */
     changed(): Promise<bigint | undefined>;

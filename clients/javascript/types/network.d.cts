@@ -1,9 +1,8 @@
 export { Network };
 import { Connection } from "./connection.cjs";
-import { Home } from "./home.cjs";
+import { HEADER, Home } from "./home.cjs";
 declare class Network {
     #private;
-    /** The cluster that the client uses now. */
     home: Home;
     /**
      * @param {string[]} endpoints

@@ -1,7 +1,8 @@
 export { AsyncFunction };
+export { CODE };
 export { outsideTransaction };
+export { refuseInTransactions };
 export { runSynchronous };
-export { warnInTransactions };
 export type Run = {
     owner: object;
     isOver: boolean;
@@ -17,20 +18,24 @@ declare class AsyncFunction {
     /** A function that has outlasted its call may never return. */
     end(): void;
 }
+/** The code of the errors for calls that a function must not make. */
+declare const CODE = "RAFTMAP_TRANSACTION";
 /**
- * Lets methods warn, once for each place, if the function of one of their owner's transactions calls them.
+ * Lets methods throw if the function of one of their owner's transactions calls them. A rejection would not do: the function may not await
+ * it, and would commit.
  * @template {object} T
  * @param {T} prototype
  * @param {string} name what the manual calls such an object
  * @param {(object: T) => object} ownerOf
  * @param {{ [Method in keyof T]?: string }} replacements what to use instead of each method
  */
-declare function warnInTransactions<T extends object>(prototype: T, name: string, ownerOf: (object: T) => object, replacements: { [Method in keyof T]?: string; }): void;
+declare function refuseInTransactions<T extends object>(prototype: T, name: string, ownerOf: (object: T) => object, replacements: { [Method in keyof T]?: string; }): void;
 /**
- * Runs an action whose calls are meant to be no part of the surrounding update or transaction, so that they cause no warning. They take
- * effect at once, stay if the transaction fails, and are repeated each time its function runs.
+ * Runs an action whose calls are meant to be no part of the surrounding update or transaction. They take effect at once, stay if the
+ * transaction fails, and are repeated each time its function runs.
  *
- * Other such calls cause a warning with the code `RAFTMAP_TRANSACTION`, once for each place.
+ * Without it, such a call throws an `Error` with the code `RAFTMAP_TRANSACTION`, before it sends anything. So does a call of a task that the
+ * function has started, until the function ends.
  * @template R
  * @param {() => R} action
  * @returns {R}

@@ -7,7 +7,6 @@ export type Opened = {
     stream: ReturnType<Connection["stream"]>;
     first: any;
     isPaced: boolean;
-    home: import("./home.cjs").Home;
 };
 /** @typedef {import("./client.cjs").CallOptions} CallOptions */
 /** @typedef {import("./connection.cjs").Connection} Connection */
@@ -15,7 +14,7 @@ export type Opened = {
 /** @typedef {import("./runner.cjs").Message} Message */
 /**
  * A stream with its first message.
- * @typedef {{ stream: ReturnType<Connection["stream"]>, first: any, isPaced: boolean, home: import("./home.cjs").Home }} Opened
+ * @typedef {{ stream: ReturnType<Connection["stream"]>, first: any, isPaced: boolean }} Opened
  */
 declare class Ranges {
     #private;
@@ -32,9 +31,9 @@ declare class Ranges {
      * All pages of a scan. If it fails, it starts again at another server.
      * @param {Message} message
      * @param {CallOptions} options
-     * @param {Pick<import("./runner.cjs").Kind, "home" | "isAtOnce">} kind
+     * @param {Pick<import("./runner.cjs").Kind, "isAtOnce">} kind
      */
-    all(message: Message, options: CallOptions, kind: Pick<import("./runner.cjs").Kind, "home" | "isAtOnce">): Promise<any[]>;
+    all(message: Message, options: CallOptions, kind: Pick<import("./runner.cjs").Kind, "isAtOnce">): Promise<any[]>;
     /** The number of keys in a range. @param {import("./loop.cjs").ScanMessage} message @param {CallOptions} options */
     count(message: import("./loop.cjs").ScanMessage, options: CallOptions): Promise<number>;
 }

@@ -14,18 +14,15 @@ export type Message = {
     text?: string;
     [field: string]: unknown;
 };
-export type Home = import("./home.cjs").Home;
 export type Call = {
     attempts: Attempts;
     limit: Limit;
-    home?: Home;
 };
 export type Kind = {
     isWrite: boolean;
     bytes: number;
     waitMs?: number;
     isAtOnce?: boolean;
-    home?: Home;
 };
 /** @typedef {import("./typed/store.cjs").RequestOptions} RequestOptions */
 /** @typedef {import("./connection.cjs").Connection} Connection */
@@ -33,11 +30,10 @@ export type Kind = {
  * A request of map.proto in JSON. With `waitMs`, the server can take so long to answer. With `text`, it is already encoded.
  * @typedef {{ consistency?: string, minRevision?: string, waitMs?: number, text?: string, [field: string]: unknown }} Message
  */
-/** @typedef {import("./home.cjs").Home} Home */
-/** @typedef {{ attempts: Attempts, limit: Limit, home?: Home }} Call */
+/** @typedef {{ attempts: Attempts, limit: Limit }} Call */
 /**
- * `isAtOnce`: the call cannot wait for its turn. `home`: it fails once the client has left this cluster.
- * @typedef {{ isWrite: boolean, bytes: number, waitMs?: number, isAtOnce?: boolean, home?: Home }} Kind
+ * `isAtOnce`: the call cannot wait for its turn.
+ * @typedef {{ isWrite: boolean, bytes: number, waitMs?: number, isAtOnce?: boolean }} Kind
  */
 /** The calls that end together: those of one client. */
 declare class Scope {
@@ -92,7 +88,7 @@ declare class Runner {
      * @param {(call: Call) => Promise<T>} attempt
      * @returns {Promise<T>}
      */
-    run<T>(scope: Scope, options: RequestOptions, { isWrite, bytes, waitMs, isAtOnce, home }: Kind, attempt: (call: Call) => Promise<T>): Promise<T>;
+    run<T>(scope: Scope, options: RequestOptions, { isWrite, bytes, waitMs, isAtOnce }: Kind, attempt: (call: Call) => Promise<T>): Promise<T>;
     /**
      * Lets the signal and `close` stop a limit, and returns what takes that back.
      * @param {Scope} scope
@@ -103,5 +99,5 @@ declare class Runner {
     /** One attempt at one server. @param {Call} call @param {string} method @param {Message} message */
     ask(call: Call, method: string, message: Message): Promise<any>;
     /** @param {Connection} connection @param {Call} call @param {string} method @param {Message} message */
-    askAt(connection: Connection, { attempts, limit, home }: Call, method: string, message: Message): Promise<any>;
+    askAt(connection: Connection, { attempts, limit }: Call, method: string, message: Message): Promise<any>;
 }

@@ -1,3 +1,4 @@
+export { isOtherCluster };
 export { Servers };
 import { Failed } from "./attempts.cjs";
 export type Member = {
@@ -24,8 +25,6 @@ declare class Servers {
         discover?: boolean;
         turn?: number;
     });
-    /** The members' addresses and the given ones. */
-    get addresses(): Set<string>;
     refreshSoon(): void;
     /** Learns from a response to `Members`. Older information changes nothing. @param {Members} response */
     adopt({ term, membershipIndex, members }: Members): void;
@@ -61,3 +60,8 @@ declare class Servers {
      */
     whyNone(since: number): Failed;
 }
+/** Whether a call has failed for that reason. A server uses the same field while it cannot tell its cluster. @param {{ field: string, server: string }} error */
+declare const isOtherCluster: ({ field, server }: {
+    field: string;
+    server: string;
+}) => boolean;

@@ -54,8 +54,11 @@ export type TestContext = {
  */
 /**
  * Starts a temporary server. It stops and deletes its data at the end of the test whose context you pass, at `stop()`, at the end of a block
- * with `await using`, or when this process exits or is killed. It does not keep the process running. Until it stops, the calls of clients that
- * may lead to a real cluster fail.
+ * with `await using`, or when this process exits or is killed. It does not keep the process running.
+ *
+ * Until it stops, the calls of clients that may lead to a real cluster fail, also in worker threads. Child processes that start meanwhile
+ * inherit this through `process.env`: it gets `RAFTMAP_ISOLATION`, and your `RAFTMAP_ENDPOINTS` is replaced by a text that no other program
+ * accepts. To lead a child to this server, pass it `environment`.
  *
  * The program is `RAFTMAP_BIN`, or else that of the package `raftmap-server`, or else `raftmap` on `PATH`.
  * @param {TestContext} [context] The argument of a test function in node:test or Vitest. The server stops before hooks that you add later.

@@ -94,8 +94,6 @@ declare class Watch {
         from: string;
         keysOnly: boolean;
     };
-    /** Forgets the position, which means nothing in another cluster. The next server sends all entries. */
-    startOver(): void;
     /**
      * Takes in a page, and returns what is complete now, if anything changed.
      * @param {Page} page

@@ -3,14 +3,13 @@ export type Changes = import("./watch.cjs").Changes;
 export type Polled = {
     page: any;
     isSlow: boolean;
-    isReplaced?: boolean;
 };
 export type Watcher = {
     watcher: () => (message: any, options: import("./client.cjs").CallOptions) => Promise<Polled>;
     isClosed: boolean;
 };
 /** @typedef {import("./watch.cjs").Changes} Changes */
-/** @typedef {{ page: any, isSlow: boolean, isReplaced?: boolean }} Polled */
+/** @typedef {{ page: any, isSlow: boolean }} Polled */
 /**
  * What a watch uses of `Calls`.
  * @typedef {object} Watcher
@@ -36,12 +35,16 @@ declare class Watching implements AsyncGenerator<Changes, void, undefined> {
     });
     /** Nothing is missing up to this revision. It also rises while nothing changes. */
     get revision(): bigint;
-    /** The cluster's time, as in `Changes.timeMs`. It also rises while nothing changes. */
+    /** The cluster's time, as in `Changes.timeMs`. It can also rise while nothing changes. */
     get timeMs(): number;
     /** How long ago a server has confirmed that nothing is missing up to `revision`. */
     get ageMs(): number;
     /** Waits for the next batch of changes. @returns {Promise<IteratorResult<Changes, void>>} */
     next(): Promise<IteratorResult<Changes, void>>;
+    /** For a mirror, which also needs the confirmations without changes. @internal @param {Watching} watching @param {number} [waitMs] */
+    static poll(watching: Watching, waitMs?: number): Promise<{
+        changes: Changes | undefined;
+    } | undefined>;
     /** Ends the watch, as `break` does. @returns {Promise<IteratorResult<Changes, void>>} */
     return(): Promise<IteratorResult<Changes, void>>;
     /** Ends the watch, and rejects with this error. @param {unknown} error @returns {Promise<IteratorResult<Changes, void>>} */

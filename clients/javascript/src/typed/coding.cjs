@@ -2,7 +2,7 @@
 
 "use strict";
 
-const { isRecord, kindOf } = require("../arguments.cjs");
+const { isRange, kindOf } = require("../arguments.cjs");
 const { toBytes } = require("../data.cjs");
 const { DecodeError, unlessFailing } = require("../errors.cjs");
 const { exactJson, exactText, looseText } = require("./exact-json.cjs");
@@ -117,7 +117,7 @@ class Coding {
 
   /** @param {KeyRange<K>} range @returns {import("../data.cjs").Range} */
   encodeRange(range) {
-    if (!isRecord(range)) throw new TypeError(`a range must be an object such as { start, end } or { prefix }, not ${kindOf(range)}`);
+    if (!isRange(range)) throw new TypeError(`a range must be an object such as { start, end } or { prefix }, not ${kindOf(range)}`);
     const { start, after, end, prefix, ...others } = range;
     for (const name of Object.keys(others)) throw new TypeError(`a range has no ${name}, only start, after, end and prefix`);
     return encodeRange(this.#keys, { start, after, end, prefix });

@@ -3,7 +3,7 @@
 "use strict";
 
 const { keyMessage } = require("../data.cjs");
-const { runSynchronous } = require("../outside.cjs");
+const { CODE, runSynchronous } = require("../outside.cjs");
 const { synchronous } = require("./coding.cjs");
 
 /** @typedef {import("../data.cjs").Bytes} Bytes */
@@ -122,7 +122,9 @@ let isRunning = false;
 
 /** The function could not wait for such a call, and would start it again at each conflict. @param {string} call */
 function refuseNested(call) {
-  if (isRunning) throw new TypeError(`${call} cannot be called in the function of an update or transact: name all keys in one transact`);
+  if (!isRunning) return;
+  const problem = `${call} cannot be called in the function of an update or transact, not even with outsideTransaction`;
+  throw Object.assign(new TypeError(`${problem}: name all keys in one transact, or use tx in client.transact((tx) => ...)`), { code: CODE });
 }
 
 /** @template T, R @param {import("./store.cjs").Requests} calls @param {(values: T) => R} change @param {T} values */

@@ -4,7 +4,7 @@
 
 const { isUtf8 } = require("node:buffer");
 const { isDate, isMap, isSet } = require("node:util").types;
-const { kindOf } = require("../arguments.cjs");
+const { isPlain, kindOf } = require("../arguments.cjs");
 
 const DEPTH_MAX = 500;
 
@@ -16,11 +16,10 @@ const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|-?\d[\d.eE+-]*/g;
 /** @param {string} token */
 const isUnsafeInteger = (token) => /^-?\d+$/.test(token) && !Number.isSafeInteger(Number(token));
 
-/** Whether an object is of no class, also if it is from another realm, as in Jest. @param {object} value */
-function isPlain(value) {
-  const prototype = Object.getPrototypeOf(value);
-  return prototype === null || (Object.getPrototypeOf(prototype) === null && prototype.constructor?.name === "Object");
-}
+/** Whether a read would round this number, or make it infinite. @param {string} token */
+const isTooLarge = (token) => isUnsafeInteger(token) || Math.abs(Number(token)) === Infinity;
+
+const { isRawJSON } = /** @type {JSON & { isRawJSON(value: unknown): boolean }} */ (JSON);
 
 /**
  * The first part of a value that would not come back from JSON as it is.
@@ -33,6 +32,7 @@ function flawIn(value, path, dates) {
   if (value === null || typeof value === "boolean") return undefined;
   if (typeof value === "number") return Number.isFinite(value) ? undefined : `${value}`;
   if (typeof value === "string") return value.isWellFormed() ? undefined : "half of a surrogate pair";
+  if (isRawJSON(value) && isTooLarge(value.rawJSON)) return "a raw number beyond the safe integers";
   const isArray = Array.isArray(value);
   if (!isArray && (typeof value !== "object" || !isPlain(value))) {
     if (!isDate(value)) return kindOf(value);
@@ -57,7 +57,8 @@ function exactText(value, dates) {
   const flaw = flawIn(value, path, dates);
   if (flaw) {
     const place = path.map((name) => (typeof name === "number" ? `[${name}]` : `.${name}`)).join("");
-    const advice = flaw === "a Date" ? "pass a parse function that turns its ISO text back into a Date, such as z.coerce.date()" : "convert it";
+    const other = /bigint|raw number/.test(flaw) ? "convert it to a string" : "convert it";
+    const advice = flaw === "a Date" ? "pass a parse function that turns its ISO text back into a Date, such as z.coerce.date()" : other;
     throw new TypeError(`JSON cannot hold ${flaw}${place && ` (at value${place})`}: ${advice}, or use a codec`);
   }
   const text = JSON.stringify(value);
@@ -85,7 +86,7 @@ const exactJson = {
     const value = JSON.parse(text);
     if (typeof value === "string" || !MAYBE_LARGE.test(text)) return value;
     for (const [token] of text.matchAll(TOKENS)) {
-      if (isUnsafeInteger(token) || Math.abs(Number(token)) === Infinity) throw new RangeError(`${token.slice(0, 40)} is too large for a number: use a codec`);
+      if (isTooLarge(token)) throw new RangeError(`${token.slice(0, 40)} is too large for a number: use a codec`);
     }
     return value;
   },

@@ -2,13 +2,12 @@
 
 "use strict";
 
-const { kindOf, refuseMore, requireArray, requireFunction, requireOptions } = require("../arguments.cjs");
-const { CALL_OPTIONS, READ_OPTIONS, absent, extend, keyMessage, positive, present, put } = require("../data.cjs");
+const { BOUNDS, kindOf, positive, refuseMore, requireArray, requireFunction, requireOptions } = require("../arguments.cjs");
+const { CALL_OPTIONS, READ_OPTIONS, absent, extend, keyMessage, present, put, rangeMessage } = require("../data.cjs");
 const { SEES_OWN_WRITES } = require("../home.cjs");
-const { warnInTransactions } = require("../outside.cjs");
+const { refuseInTransactions } = require("../outside.cjs");
 const { Scan } = require("../scan.cjs");
 const { Batch } = require("./batch.cjs");
-const { deleteRange } = require("./delete-range.cjs");
 const { placeOf, refuseNested, runFunction } = require("./draft.cjs");
 const { withEqualKeys } = require("./equal-keys.cjs");
 const { TypedMirror } = require("./mirror.cjs");
@@ -26,7 +25,6 @@ const { TypedWatch } = require("./watch.cjs");
 
 const SET_OPTIONS = ["ttlMs", ...CALL_OPTIONS];
 const RANGE_OPTIONS = ["limit", "reverse", "resume", ...READ_OPTIONS];
-const BOUNDS = ["prefix", "start", "after", "end"];
 
 /**
  * Checks the options of a loop, and separates its range from the rest.
@@ -63,7 +61,7 @@ class TypedMap {
 
   static {
     const update = "tx.get and tx.set";
-    warnInTransactions(TypedMap.prototype, "map", (map) => map.#source.calls.keyQueues, {
+    refuseInTransactions(TypedMap.prototype, "map", (map) => map.#source.calls.keyQueues, {
       get: "tx.get", getMany: "tx.getMany", has: "tx.has", ttlMs: "tx.has", size: "tx.size",
       keys: "tx.keys", values: "tx.values", entries: "tx.entries", range: "tx.range", forEach: "tx.forEach", [Symbol.asyncIterator]: "tx.entries",
       set: "tx.set", setMany: "tx.set", setIfAbsent: "tx.has and tx.set", update, transact: update, expire: "tx.expire",
@@ -196,15 +194,21 @@ class TypedMap {
   }
 
   /**
-   * Deletes the keys that a range has when the call begins, and returns how many it has deleted. This takes several steps, so it is not
-   * atomic: after `OutcomeUnknown`, some of the keys can be gone.
+   * Deletes the keys of a range in one atomic step, and returns their number. A range that does not fit into one request, by default 10,000
+   * keys, fails with the code `TOO_LARGE`, and nothing is deleted: pass a `limit`, and repeat the call until it returns 0. For all keys, use
+   * `clear`.
    * @param {KeyRange<K>} range
-   * @param {CallOptions & { limit?: number, reverse?: boolean }} [options] The timeout is that of each step.
+   * @param {CallOptions & { limit?: number, reverse?: boolean }} [options]
    * @returns {Promise<number>}
    */
   async deleteRange(range, options) {
     requireOptions("deleteRange(range, options)", arguments, 1, ["limit", "reverse", ...CALL_OPTIONS]);
-    return await deleteRange(this.#source, this.#coding.encodeRange(range), options ?? {});
+    const { limit, reverse, ...others } = options ?? {};
+    const { start, end } = rangeMessage(this.#coding.encodeRange(range));
+    if (!start && !end && limit === undefined) throw new RangeError("this range has all keys: to delete them, use clear()");
+    // The function runs later, and the caller may change its object meanwhile.
+    const bounds = Object.fromEntries(BOUNDS.filter((name) => name in range).map((name) => [name, Reflect.get(range, name)]));
+    return await this.#source.transact((tx) => tx.deleteRange(/** @type {TypedMap<any, any>} */ (this), bounds, { limit, reverse }), others);
   }
 
   /** Deletes all keys at once. @param {CallOptions} [options] */
@@ -398,5 +402,4 @@ class TypedMap {
   }
 }
 
-exports.BOUNDS = BOUNDS;
 exports.TypedMap = TypedMap;

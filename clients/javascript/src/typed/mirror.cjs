@@ -5,7 +5,11 @@
 const { refuseMore } = require("../arguments.cjs");
 
 /**
- * A copy of a typed map in memory, which is kept up to date until `close()`. Until then, it keeps the process running. Reads use no network.
+ * A copy of a typed map in memory, which is kept up to date until `close()`. Until then, it keeps the process running. Reads use no network,
+ * and never return an entry that has expired.
+ *
+ * After an error, the mirror prints one warning with the code `RAFTMAP_MIRROR`, and keeps trying. While the servers are out of reach, reads
+ * return the copy, and `ageMs` grows. While they refuse the client, or belong to another cluster, reads throw that error.
  *
  * Each read decodes its value anew: a change to the result does not change the copy, and a value of another type fails only its own reads.
  * @template K, V
@@ -63,7 +67,7 @@ class TypedMirror {
   /**
    * Waits until something has changed since the last call, and returns the revision; `undefined` once the mirror is closed.
    *
-   * If no server answers, it ends with `NotApplied`. The mirror keeps what it has, and continues when one does.
+   * If no server responds, or the servers refuse the client, it fails with `NotApplied`. The mirror keeps trying.
    */
   async changed() {
     refuseMore("changed()", arguments, 0);

@@ -5,7 +5,6 @@
 
 "use strict";
 
-const { warn } = require("../arguments.cjs");
 const { unlessFailing } = require("../errors.cjs");
 const { Draft } = require("./draft.cjs");
 const { hasNamesOf } = require("./json-tree.cjs");
@@ -154,8 +153,8 @@ class Slot {
     const changed = this.#earlierViews.find(({ coding, opened }) => coding.hasChanged(opened));
     if (changed) throw new TypeError(`the value of ${this.describe()} was changed in place after a map of another type had read it: use tx.set`);
     if (this.#hasLateChange()) {
-      const advice = "The change is not stored: set the object again after the change, or change a copy";
-      warn(`a transaction changed an object after setting it in the map ${JSON.stringify(this.draft.place.map)}. ${advice}`, "RAFTMAP_TRANSACTION");
+      const advice = "set the object again after the change, or change a copy";
+      throw new TypeError(`the function changed an object after setting it to ${this.describe()}, and the change would be lost: ${advice}`);
     }
   }
 

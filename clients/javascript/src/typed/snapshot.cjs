@@ -14,6 +14,7 @@ const { merge, nameOf } = require("./listing.cjs");
  * @typedef {object} Reader
  * @property {(places: Place[], spans: Span[]) => Promise<import("./store.cjs").Read>} read
  * @property {(query: Query, limit: number) => Promise<import("./listing.cjs").Page>} scan
+ * @property {(places: Place[]) => Promise<void>} checkFits
  * @property {() => boolean} hasRanges Whether the servers are known to have conditions on ranges.
  */
 
@@ -39,6 +40,8 @@ class Snapshot {
   #ranges = new Map();
   /** The ranges that the function has asked for, without their limits. @type {Span[]} */
   asked = [];
+  /** Whether the function deletes one of them. */
+  deletesRange = false;
   /** The keys for the next request, which waits for the one before. @type {{ places: Map<string, Place>, done: Promise<void> } | undefined} */
   #next;
   /** @type {Promise<unknown>} */
@@ -100,6 +103,11 @@ class Snapshot {
       if (missing.length > 0) await this.#readTogether([], missing);
       return spans.map((span) => /** @type {RangeCondition} */ (this.#ranges.get(nameOf(span))).keys);
     });
+  }
+
+  /** Rejects if one request cannot name these keys. @param {Place[]} places of one map */
+  checkFits(places) {
+    return this.#reader.checkFits(places);
   }
 
   /** Each read has to fit all earlier ones. @template T @param {() => Promise<T>} read */

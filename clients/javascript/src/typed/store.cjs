@@ -27,6 +27,7 @@ const withRanges = new WeakSet();
  * @typedef {object} Requests
  * @property {(key: string, options: import("../client.cjs").ReadOptions) => Promise<any>} get
  * @property {(method: string, message: any, options: RequestOptions) => Promise<any>} read
+ * @property {(method: string, options: RequestOptions) => Promise<any>} readCluster
  * @property {(method: string, attempt: (send: Send) => Promise<any>, options: RequestOptions) => Promise<any>} readAnew
  * @property {(method: string, message: any, options: RequestOptions) => Promise<any>} write
  * @property {(options: import("../client.cjs").ReadOptions, range?: import("../data.cjs").Range) => Promise<number>} count
@@ -209,8 +210,13 @@ class Store {
     return /** @type {boolean} */ (succeeded);
   }
 
+  /** Rejects if one request cannot name these keys. It sends conditions alone, which change nothing. @param {Place[]} places of one map @param {RequestOptions} options */
+  async checkFits(places, options) {
+    await this.#requests.read("Map/Txn", { map: places[0].map || undefined, conditions: places.map(({ key }) => ({ key, exists: true })) }, options);
+  }
+
   /**
-   * The same for one map and without a turn, which all releases of the server offer. After a conflict, it returns the new entries.
+   * Like `commit`, for one map and without a turn, which all releases of the server offer. After a conflict, it returns the new entries.
    * @param {import("./draft.cjs").Draft[]} drafts
    * @param {RequestOptions} options
    * @returns {Promise<{ succeeded: boolean, entries: (Entry | undefined)[] }>}
@@ -254,7 +260,14 @@ const isUnsupported = (error) => error instanceof NotApplied && error.code === "
 /** The error of a call that the servers do not know yet. @param {NotApplied} error @param {string} what such as "ttlMs needs" */
 const needsUpgrade = (error, what) => new NotApplied({ ...error, reason: `${what} newer servers: upgrade all servers of the cluster`, cause: error });
 
+/** The error of a transaction that deletes a range, and does not fit into one request. @param {NotApplied} error */
+function needsLimit(error) {
+  const advice = `pass a limit, such as { limit: ${Math.min(Math.ceil(error.limit / 2) || Infinity, 1000)} }, and repeat the call until it returns 0`;
+  return new NotApplied({ ...error, reason: `the range is too large for one atomic step, so nothing was deleted: ${advice}`, cause: error });
+}
+
 exports.isUnsupported = isUnsupported;
+exports.needsLimit = needsLimit;
 exports.needsUpgrade = needsUpgrade;
 exports.ranOutOfTime = ranOutOfTime;
 exports.Store = Store;

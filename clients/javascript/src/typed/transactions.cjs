@@ -12,6 +12,7 @@ const { performance } = require("node:perf_hooks");
 const { requireFunction, requireOptions } = require("../arguments.cjs");
 const { Failed, TIMEOUT_MAX } = require("../attempts.cjs");
 const { CALL_OPTIONS } = require("../data.cjs");
+const { NotApplied } = require("../errors.cjs");
 const { AsyncFunction } = require("../outside.cjs");
 const { Limit } = require("../waiting.cjs");
 const { Attempt } = require("./attempt.cjs");
@@ -20,7 +21,7 @@ const { nameOf } = require("./listing.cjs");
 const { Revisions } = require("./revisions.cjs");
 const { CONFLICTS_BEFORE_TURN } = require("./rounds.cjs");
 const { Conflict, RANGES_MAX, Snapshot } = require("./snapshot.cjs");
-const { Store, isUnsupported, needsUpgrade, ranOutOfTime, timedOut } = require("./store.cjs");
+const { Store, isUnsupported, needsLimit, needsUpgrade, ranOutOfTime, timedOut } = require("./store.cjs");
 const { Transaction } = require("./tx.cjs");
 
 const KEYS_NAMED_MAX = 5;
@@ -99,6 +100,7 @@ class Call {
     const snapshot = this.#snapshot = new Snapshot({
       read: (places, spans) => this.#read(places, spans),
       scan: (query, limit) => this.#request(() => this.#store.scan(query, limit, this.#readOptions)),
+      checkFits: (places) => this.#request(() => this.#store.checkFits(places, this.#readOptions)),
       hasRanges: () => this.#store.hasRanges,
     });
     const running = new AsyncFunction();
@@ -221,6 +223,7 @@ class Call {
       this.#calls.keyQueues.answered();
       return response;
     } catch (error) {
+      if (this.#snapshot?.deletesRange && error instanceof NotApplied && exceedsRequest(error)) throw needsLimit(error);
       if (isUnsupported(error)) throw needsUpgrade(error, this.#usesRanges ? "ranges in transactions need" : "transactions over several maps need");
       throw (this.#ticket || this.#conflicts > 0) && ranOutOfTime(error) ? this.#timedOut() : error;
     }
@@ -258,6 +261,9 @@ class Call {
     return timedOut(`the transaction ${late}${this.#usesRanges ? ": other writers may have changed a range that it reads" : ""}`);
   }
 }
+
+/** One key or value that is too large has another cure. @param {NotApplied} error */
+const exceedsRequest = ({ code, field }) => code === "TOO_LARGE" && !/\b(key|value|start|end)$/.test(field);
 
 /** @param {{ describe: () => string }[]} keys */
 function listOf(keys) {

@@ -11,6 +11,8 @@ const FIRST_PAGE_KEYS = 256;
 const PAGE_GROWTH = 4;
 /** Each written key that a count asks about takes one of the ranges of a request. With more of them, it lists the keys. */
 const COUNTED_WRITES_MAX = 100;
+/** One more than a request takes by default. Only the servers know their limit. */
+const FIRST_DELETED_KEYS = 10_001;
 
 /** @typedef {import("./attempt.cjs").State} State */
 /** @typedef {import("./coding.cjs").Coding<any, any>} Coding */
@@ -91,9 +93,15 @@ async function countRange(state, query) {
 
 /** Also deletes keys of another type. @param {State} state @param {Coding} coding @param {Query} query */
 async function deleteListed(state, coding, query) {
-  const keys = await allKeys(state, query);
-  for (const name of keys) {
-    const stored = Buffer.from(name, "latin1");
+  state.snapshot.deletesRange = true;
+  /** @type {import("../data.cjs").Bytes[]} */
+  const keys = [];
+  for await (const page of pagesOf(state, { ...query, keysOnly: true }, FIRST_DELETED_KEYS)) {
+    for (const [name] of page) keys.push(Buffer.from(name, "latin1"));
+    // A range of millions of keys is refused before all of them are listed.
+    if (keys.length >= FIRST_DELETED_KEYS) await state.snapshot.checkFits(keys.map((stored) => placeOf(query.span.map, stored)));
+  }
+  for (const stored of keys) {
     const key = unlessFailing(() => coding.decodeKey({ key: stored })) ?? stored;
     state.slot(placeOf(query.span.map, stored), { coding, key }).delete();
   }

@@ -2,12 +2,12 @@
 
 "use strict";
 
-const { kindOf, refuseMore, requireArray, requireFunction, requireOptions } = require("../arguments.cjs");
-const { positive, rangeMessage } = require("../data.cjs");
+const { BOUNDS, kindOf, positive, refuseMore, requireArray, requireFunction, requireOptions } = require("../arguments.cjs");
+const { rangeMessage } = require("../data.cjs");
 const { Scan } = require("../scan.cjs");
 const { placeOf } = require("./draft.cjs");
 const { keyFrom } = require("./listing.cjs");
-const { BOUNDS, TypedMap } = require("./map.cjs");
+const { TypedMap } = require("./map.cjs");
 const { countRange, deleteListed, listRange } = require("./tx-ranges.cjs");
 
 /** The map alone decides on the types of keys and values. @template T @typedef {[T][T extends unknown ? 0 : never]} Given */
@@ -164,6 +164,8 @@ class Transaction {
   /**
    * Sets a key to the value as it is now. If the transaction has read the key, it keeps its expiry unless `ttlMs` is given, and the fields
    * that the map's type does not know. An object that was read from another key brings its own unknown fields instead.
+   *
+   * If you change the object afterwards, set it again. A change that would be lost fails the transaction with a `TypeError`.
    * @template K, V
    * @param {TypedMap<K, V>} map
    * @param {Given<K>} key
@@ -216,7 +218,9 @@ class Transaction {
   }
 
   /**
-   * Deletes the keys of a range, and returns their number. Unlike on the map, this is atomic, so the keys must fit into one request.
+   * Deletes the keys of a range, and returns their number. They must fit into one request, with the other writes.
+   *
+   * A range whose given bounds are all `undefined` causes a `TypeError`, as on the map. For all keys, pass `{}`.
    * @template K, V
    * @param {TypedMap<K, V>} map
    * @param {KeyRange<K>} range
@@ -227,6 +231,10 @@ class Transaction {
     // These throw, because a write may not be awaited.
     requireOptions("tx.deleteRange(map, range, options)", arguments, 2, ORDER);
     const { coding, query } = this.#select(map, range, options);
+    const named = BOUNDS.filter((name) => name in range);
+    if (named.length > 0 && named.every((name) => Reflect.get(range, name) === undefined)) {
+      throw new TypeError(`the ${named[0]} of this range is undefined, so it has all keys: if you mean that, pass {}`);
+    }
     return this.#attempt.handOut(this.#attempt.inRange((state) => deleteListed(state, coding, query)));
   }
 
@@ -326,7 +334,6 @@ class Transaction {
   #select(map, range, { limit = Infinity, reverse = false } = {}, keysOnly = false) {
     this.#attempt.checkInUse();
     const { source, coding } = this.#partsOf(map, "first");
-    if (!Number.isInteger(limit) && limit !== Infinity) throw new RangeError(`limit must be a whole number, not ${limit}`);
     const { start, end } = rangeMessage(coding.encodeRange(range));
     return { coding, query: { span: { map: source.name, start: keyFrom(start), end: keyFrom(end) }, reverse, limit, keysOnly } };
   }

@@ -15,6 +15,7 @@ const { ranOutOfTime } = require("./store.cjs");
  * @property {import("./store.cjs").Requests} calls Those of the client.
  * @property {string} name
  * @property {number} timeoutMs
+ * @property {(change: (tx: import("./tx.cjs").Transaction) => unknown, options?: import("../client.cjs").CallOptions) => Promise<any>} transact
  */
 
 /**

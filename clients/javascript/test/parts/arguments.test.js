@@ -1,4 +1,4 @@
-// No argument in the wrong place or of the wrong type is ignored silently.
+// No argument in the wrong place or of the wrong type is accepted.
 
 import assert from "node:assert/strict";
 import process from "node:process";
@@ -10,71 +10,73 @@ async function start(context) {
   const mock = await startMock(context, { WatchPage: ({ after }) => (after === "0" ? { through: "5", reset: true } : undefined) });
   const client = new Client(mock.address, { timeoutMs: 60_000 });
   context.after(() => client.close());
-  const { mock: emitted } = context.mock.method(process, "emitWarning", () => {});
-  return { mock, client, warnings: () => emitted.calls.map(({ arguments: [message] }) => message) };
+  return { mock, client };
 }
 
-test("a number in the place of ttlMs is refused, since the key would never expire", async (context) => {
+test("the calls on bytes throw, and send nothing", async (context) => {
   const { mock, client } = await start(context);
-  for (const call of [
-    () => client.put("a", "1", 60_000),
-    () => client.exchange("a", "1", 60_000),
-    () => client.compareAndSwap("a", 0, "1", 60_000),
-    () => client.putMany([{ key: "a", value: "1" }], 60_000),
-    async () => put("a", "1", 60_000n),
+  const [lock, mirror] = [await client.lock("a", { ttlMs: 600_000 }), await client.mirror("a")];
+  mirror.close();
+  mock.requests.length = 0;
+  for (const [call, message] of [
+    [() => client.put("a", "1", 60_000), /not a number; they are ttlMs/],
+    [() => client.exchange("a", "1", new Date()), /not a Date/],
+    [() => client.compareAndSwap("a", 0, "1", { ttl: 5 }), /no option ttl, only ttlMs/],
+    [() => client.put("a", "1", { ttlMs: "5" }), /ttlMs must be of the type number/],
+    [() => client.put("a", "1", undefined, { ttlMs: 5 }), /takes no argument 4/],
+    [() => client.putMany([["a", "1"]]), /an entry must be an object/],
+    [() => client.putMany([{ key: "a", value: "1", expiresAtMs: 5 }]), /has expiresAtMs/],
+    [() => client.get("a", () => {}), /not a function/],
+    [() => client.delete("a", "b"), /not a string/],
+    [() => client.pop("a", AbortSignal.abort()), /not an AbortSignal/],
+    [() => client.clear("a"), /not a string/],
+    [() => client.get("a", { stale: "false" }), /stale must be of the type boolean/],
+    [() => client.get("a", { minRevision: "5" }), /minRevision must be a bigint or a safe integer/],
+    [() => client.compareAndSwap("a", "5", "6"), /revision of compareAndSwap must be/],
+    [() => client.scan(42), /a range must be .* not a number/],
+    [() => client.scan(new (class Id {})()), /a range must be .* not an Id/],
+    [() => client.watch([]), /a range must be/],
+    [() => client.mirror(Promise.resolve("a")), /a range must be/],
+    [() => client.transact([], [del("a")], [], 5000), /not a number/],
+    [() => client.lock("a", 5000), /not a number/],
+    [() => client.lead("a"), /needs a value/],
+    [() => client.map(undefined), /needs the name of a map, not undefined/],
+    [() => client.close(() => {}), /takes no callback/],
+    [() => new Client(mock.address, 5000), /not a number/],
+    [() => new Client(mock.address, { map: null }), /map must be of the type string/],
+    [() => new Client(mock.address, { ca: true }), /ca must be of the type string or Uint8Array/],
+    [() => lock.release(true), /not a boolean/],
+    [() => mirror.entries("a/"), /takes no argument 1/],
+    [() => put("a", "1", 60_000n), /not a bigint/],
+    [() => extend("a", 60_000), /not a number; they are ttlMs/],
+    [() => add("a", 1, { ttlMs: 5 }), /takes no argument 3/],
+    [() => add("a", 2 ** 53), /must be a bigint or a safe integer/],
+    [() => hasRevision("a", null), /must be a bigint or a safe integer, not null/],
+    [() => del("a", "b"), /takes no argument 2/],
   ]) {
-    await assert.rejects(call, { name: "TypeError", message: /pass \{ ttlMs: 60000 \}/ });
+    await assert.rejects(async () => call(), { name: "TypeError", message });
   }
-  for (const call of [client.put("a", "1", { ttl: 5 }), client.exchange("a", "1", { ttl: 5 }), client.compareAndSwap("a", 0, "1", { ttl: 5 })]) {
-    await assert.rejects(call, /no option ttl here, only ttlMs/);
-  }
-  await assert.rejects(client.delete("a", "b"), /a string or a list is in the place of an object with .*timeoutMs/);
-  assert.deepEqual(mock.requests, []);
+  assert.deepEqual(mock.requests.filter(({ method }) => !["Members", "WatchPage"].includes(method)), []);
 });
 
-test("released calls still run with other mistakes, and warn once of each", async (context) => {
-  const { mock, client, warnings } = await start(context);
-  const [lock, mirror] = [await client.lock("a"), await client.mirror("a")];
-  for (const [call, warning] of [
-    [() => client.put("a", "1", 0), /client\.put\(key, value, options\) ignores a number as its options/],
-    [() => client.put("a", "1", new Date()), /ignores a Date/],
-    [() => client.put("a", "1", undefined, { ttlMs: 5 }), /ignores argument 4/],
-    [() => client.putMany([{ key: "a", value: "1", expiresAtMs: 5 }]), /ignores expiresAtMs/],
-    [() => client.get("a", () => {}), /client\.get.* ignores a function/],
-    [() => client.delete("a", AbortSignal.abort()), /client\.delete\(.* an AbortSignal .*\{ signal \}/],
-    [() => client.get("a", { stale: "false" }), /takes true or false as stale/],
-    [() => client.get("a", { minRevision: "5" }), /converts a string to an integer as its minRevision/],
-    [() => client.compareAndSwap("a", "5", "6"), /as its revision.*hasValue/],
-    [() => client.scan(42), /ignores a number as its range, and covers all keys/],
-    [() => client.watch("a", () => {}), /client\.watch.* ignores a function/],
-    [() => client.transact([], [del("a")], [], 5000), /client\.transact.* ignores a number/],
-    [() => client.lock("a", 5000), /client\.lock.* ignores a number/],
-    [() => client.map(undefined), /takes a string, not undefined/],
-    [() => client.map("a").close(() => {}), /takes no callback/],
-    [() => new Client(mock.address, 5000), /new Client.* ignores a number/],
-    [() => lock.release(true), /lock\.release.* ignores a boolean/],
-    [() => mirror.entries("a/"), /mirror\.entries\(\) ignores argument 1/],
-    [() => extend("a", 60_000), /so the key never expires: pass \{ ttlMs \}/],
-    [() => add("a", 1, { ttlMs: 5 }), /add\(key, amount\) ignores argument 3/],
-    [() => hasRevision("a", true), /hasRevision.* converts a boolean/],
-    [() => del("a", "b"), /del\(key\) ignores argument 2/],
-  ]) {
-    const before = warnings().length;
-    await call();
-    await call();
-    assert.equal(warnings().length, before + 1, `${call}`);
-    assert.match(warnings().at(-1), warning);
-  }
-});
-
-test("calls that are used as meant do not warn", async (context) => {
-  const { client, warnings } = await start(context);
+test("calls that are used as meant work", async (context) => {
+  const { client } = await start(context);
   await client.transact(["a", "b"].map(absent), ["a", "b"].map(del), undefined, { timeoutMs: undefined });
   for (const call of [client.get, client.delete, client.pop]) await Promise.all(["a", "b"].map(call, client));
-  await client.putMany([{ key: "a", value: "1", revision: 5n, expiresAtMs: 9 }], new (class Settings {})());
-  await client.compareAndSwap("a", 5, "1", undefined);
+  await client.putMany([{ key: "a", value: "1", revision: 5n }], new (class Settings {})());
+  await client.compareAndSwap("a", 5, "1", undefined, undefined);
+  const scans = [client.scan(new (class Users { prefix = "a"; })()), client.scan(undefined, { limit: 5 }), client.scan("a", { limit: 0 })];
+  assert.deepEqual((await Promise.all(scans)).map(({ length }) => length), [1, 1, 0]);
+  assert.equal(add("a", 2n ** 53n).add.amount, "9007199254740992");
   client.close("SIGINT");
-  assert.deepEqual(warnings(), []);
+});
+
+test("an option that is undefined does not replace a variable", async (context) => {
+  const { mock } = await start(context);
+  context.mock.property(process, "env", { RAFTMAP_ENDPOINTS: mock.address, RAFTMAP_INSECURE: "true", RAFTMAP_MAP: "carts" });
+  const client = Client.fromEnvironment({ map: undefined, timeoutMs: 60_000 });
+  await client.clear().finally(() => client.close());
+  assert.equal(mock.requests.at(-1).request.map, "carts");
 });
 
 test("calls that take lists refuse anything else", async (context) => {
@@ -86,6 +88,9 @@ test("calls that take lists refuse anything else", async (context) => {
     () => client.transact([], [del("a")], change),
     () => client.transact([change], []),
     () => client.transact([], change, [], { waitMs: 5 }),
+    () => client.transact([del("a")], []),
+    () => client.transact([], [absent("a")]),
+    () => client.transact([], [[del("a")]]),
     () => lock.transact([change]),
     () => lock.transact([Promise.resolve()]),
     () => lock.transact(del("a")),
@@ -120,6 +125,9 @@ test("the calls of a typed map throw", async (context) => {
     [() => map.size({ reverse: true }), /no option reverse/],
     [() => map.keys("a"), /not a string/],
     [() => map.range("a"), /a range must be an object/],
+    [() => map.keys(new (class Id {})()), /not an Id/],
+    [() => map.deleteRange({ prefix: undefined }, { limit: 5 }), /prefix of this range is undefined/],
+    [() => client.transact((tx) => void tx.deleteRange(map, { end: undefined })), /end of this range is undefined/],
     [() => map.range({ from: "a" }), /a range has no from/],
     [() => client.typed("m", { keys: "number" }).range({ prefix: "1" }), /integer keys have no prefix/],
     [() => map.forEach(), /needs a function/],
@@ -150,7 +158,7 @@ test("the calls of a typed map throw", async (context) => {
     [() => map.transact("ab", () => {}), /needs an array of keys/],
     [() => map.expire("a"), /ttlMs must be a number greater than 0/],
     [() => map.watch(() => {}), /a range must be an object/],
-    [() => map.watch({}, { after: "5" }), /after must be of the type bigint/],
+    [() => map.watch({}, { after: "5" }), /after must be a bigint or a safe integer/],
     [() => map.mirror("a"), /a range must be an object/],
   ]) {
     await assert.rejects(async () => call(), reason);

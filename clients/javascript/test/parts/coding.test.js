@@ -45,6 +45,8 @@ test("what JSON would change is refused, with its place", () => {
 });
 
 test("numbers are exact, or an error", () => {
+  for (const raw of ["9007199254740993", "1e999"]) assert.throws(() => json.encodeValue("k", [JSON.rawJSON(raw)]), { name: "TypeError", message: /raw number/ });
+  assert.equal(`${json.encodeValue("k", ["9007199254740991", "1.10"].map(JSON.rawJSON))}`, "[9007199254740991,1.10]");
   const value = [2 ** 53 - 1, -(2 ** 60), 1e300, 0.1 + 0.2, '"9007199254740993\\', 5e-324];
   const stored = json.encodeValue("k", value);
   assert.equal(`${stored}`, '[9007199254740991,-1.152921504606847e+18,1e+300,0.30000000000000004,"\\"9007199254740993\\\\",5e-324]');

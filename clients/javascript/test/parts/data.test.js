@@ -6,17 +6,20 @@ import { Entry, extend, put, putMessage, rangeMessage } from "../../src/data.cjs
 import { readToken } from "../../src/tls.cjs";
 
 test("misspelled options are refused, not ignored", () => {
-  assert.throws(() => extend("lock", { ttl: 5000 }), /no option ttl here, only ttlMs/);
+  assert.throws(() => extend("lock", { ttl: 5000 }), /no option ttl, only ttlMs/);
   assert.throws(() => put("key", "value", { ttl: 5000 }), /no option ttl/);
-  assert.throws(() => putMessage({ key: "key", value: "value", ttl: 5000 }), /no option ttl/);
-  assert.throws(() => rangeMessage({ prefx: "user/" }), /no option prefx here/);
+  assert.throws(() => putMessage({ key: "key", value: "value", ttl: 5000 }), /an entry has no ttl/);
+  assert.throws(() => rangeMessage({ prefx: "user/" }), /a range has no prefx/);
   assert.throws(() => extend("lock", { ttlMs: 0 }), RangeError);
   assert.deepEqual(extend("k").extend, { key: "aw==", ttlMs: "0" });
 });
 
-test("an entry that was read can be written again", () => {
-  const entry = new Entry({ key: "aw==", value: "dg==", revision: "7", expiresAtMs: "9" });
-  assert.deepEqual(putMessage(entry), { key: "aw==", value: "dg==" });
+test("an entry that was read can be written again, unless that would drop its expiry", () => {
+  const stored = { key: "aw==", value: "dg==" };
+  assert.deepEqual(putMessage(new Entry({ ...stored, revision: "7" })), stored);
+  const expiring = new Entry({ ...stored, revision: "7", expiresAtMs: "9" });
+  assert.throws(() => putMessage(expiring), { name: "TypeError", message: /add ttlMs/ });
+  assert.deepEqual(putMessage({ ...expiring, ttlMs: 5 }), { ...stored, ttlMs: "5" });
 });
 
 test("a token is found in what `raftmap token` printed", () => {

@@ -6,19 +6,13 @@ import { ABSENT, Home } from "../../src/home.cjs";
 
 const { cases } = JSON.parse(readFileSync(new URL("../../../../crates/client/tests/affinity.json", import.meta.url), "utf8"));
 
-for (const [title, { given, rounds, moves }] of Object.entries(cases)) {
+for (const [title, { given, rounds }] of Object.entries(cases)) {
   test(`the choice of the cluster: ${title}`, () => {
     const home = new Home(given);
-    let successor;
-    for (const round of rounds) {
-      assert.equal(successor, undefined);
-      successor = home.successor(round.map((response) => {
-        const [server, name, identity, leader, verdict] = response.split(" ");
-        const seen = { server, mark: { identity: identity.replace("absent", ABSENT), name }, hasLeader: leader === "led", members: [..."abc"] };
-        assert.equal(home.judge(seen), verdict, response);
-        return seen;
-      }));
+    for (const response of rounds.flat()) {
+      const [server, name, identity, ...rest] = response.split(" ");
+      const seen = { server, mark: { identity: identity.replace("absent", ABSENT), name }, members: [..."abc"] };
+      assert.equal(home.judge(seen), rest.at(-1), response);
     }
-    assert.equal(successor !== undefined, moves);
   });
 }

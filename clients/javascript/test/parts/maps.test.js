@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Client, absent, put } from "../../src/index.js";
 import { until } from "../servers.js";
-import { Refusal, startMock } from "./mock.js";
+import { startMock } from "./mock.js";
 
 const METHODS = ["Delete", "DropMap", "Get", "Put", "Scan", "Txn", "WatchPage"];
 
@@ -80,14 +80,4 @@ test("maps share connections and sessions, but not their end", async (context) =
   const other = client.map("carts");
   client.close();
   await assert.rejects(other.get("a"), /closed/);
-});
-
-test("a range that is partly deleted has an unknown outcome", async (context) => {
-  const answers = [{ revision: "5", deleted: "100" }];
-  const entries = Array.from({ length: 101 }, (_, at) => ({ key: btoa(`a${at}`), revision: "5" }));
-  const mock = await startMock(context, { Scan: { revision: "5", entries, done: true }, Delete: () => answers.pop() ?? new Refusal("INVALID") });
-  const client = new Client(mock.address, { timeoutMs: 60_000 });
-  context.after(() => client.close());
-  await assert.rejects(client.typed("m").deleteRange({ prefix: "a" }), { name: "OutcomeUnknown", code: "INVALID", message: /only 100 keys/ });
-  await assert.rejects(client.typed("m").deleteRange({ prefix: "a" }), { name: "NotApplied" });
 });

@@ -1,9 +1,12 @@
 // Copies of entries in memory.
 
 import assert from "node:assert/strict";
+import os from "node:os";
+import process from "node:process";
 import { test } from "node:test";
 import { Client } from "../../src/index.js";
-import { startMock } from "./mock.js";
+import { until } from "../servers.js";
+import { Refusal, startMock } from "./mock.js";
 
 const entry = (/** @type {string} */ key, /** @type {string} */ value) => ({ key: btoa(key), value: btoa(value), revision: "5" });
 const put = (/** @type {string} */ key, /** @type {string} */ value, revision = "5") => ({ cause: "PUT", revision, entry: entry(key, value) });
@@ -27,4 +30,35 @@ test("a mirror follows every change, and keeps what it has while no server answe
   assert.equal(await mirror.changed(), undefined);
   client.close();
   await assert.rejects(client.mirror("c/"), /closed/);
+});
+
+test("reads fail while the servers refuse the mirror, which warns once and continues", async (context) => {
+  let page = { through: "5", reset: true, changes: [put("a", "1")] };
+  const mock = await startMock(context, { delayMs: 10, WatchPage: () => page });
+  const client = new Client(mock.address, { timeoutMs: 60_000 });
+  context.after(() => client.close());
+  const { mock: warnings } = context.mock.method(process, "emitWarning", () => {});
+  const mirror = await client.typed("m").mirror();
+  page = new Refusal("DENIED");
+  for (let errors = 0; errors < 2; ) await mirror.changed().catch(({ code }) => (errors += Number(code === "DENIED")));
+  for (const read of [() => mirror.get("a"), () => mirror.has("a"), () => mirror.keys(), () => [...mirror]]) assert.throws(read, { code: "DENIED" });
+  page = { through: "5" };
+  await until("the mirror is current without a change", () => mirror.get("a") === 1);
+  page = { through: "6", changes: [put("a", "2")] };
+  await until("the mirror has the change", () => mirror.get("a") === 2);
+  assert.equal(warnings.callCount(), 1);
+});
+
+test("an entry expires by the cluster's time while no server responds, although an idle cluster sends an old one", async (context) => {
+  const MINUTE = 60_000;
+  const expiring = (key, minutes) => ({ cause: "PUT", revision: "5", entry: { ...entry(key, "1"), expiresAtMs: `${minutes * MINUTE}` } });
+  const pages = new Map([["0", { through: "5", reset: true, clusterTimeMs: `${MINUTE}`, changes: [expiring("a", 60), expiring("b", 90), put("c", "1")] }]]);
+  const mock = await startMock(context, { WatchPage: ({ after }) => pages.get(after), Time: { timeMs: `${50 * MINUTE}` } });
+  const client = new Client(mock.address, { timeoutMs: 60_000 });
+  context.after(() => client.close());
+  const mirror = await client.typed("m").mirror();
+  assert.deepEqual(mirror.keys(), ["a", "b", "c"]);
+  const { uptime } = os;
+  context.mock.method(os, "uptime", () => uptime() + 20 * MINUTE / 1000);
+  assert.deepEqual([mirror.keys(), mirror.has("a"), mirror.has("b")], [["b", "c"], false, true]);
 });

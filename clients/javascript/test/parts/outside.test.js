@@ -1,7 +1,6 @@
-// A call that leaves the function of an update or transaction warns, once for each place.
+// A call that leaves the function of an update or transaction fails before it sends anything.
 
 import assert from "node:assert/strict";
-import process from "node:process";
 import { test } from "node:test";
 import { Client, del, outsideTransaction } from "../../src/index.js";
 import { until } from "../servers.js";
@@ -11,80 +10,75 @@ async function start(context) {
   const mock = await startMock(context, { Commit: { succeeded: true }, WatchPage: ({ after }) => (after === "0" ? { through: "5", reset: true } : undefined) });
   const [client, other] = [0, 1].map(() => new Client(mock.address, { timeoutMs: 60_000 }));
   context.after(() => [client, other].forEach((each) => each.close()));
-  const { mock: emitted } = context.mock.method(process, "emitWarning", () => {});
-  return { mock, client, other, map: client.typed("m"), warnings: () => emitted.calls.map(({ arguments: [message] }) => message) };
+  return { mock, client, other, map: client.typed("m") };
 }
 
-test("each call outside of tx takes effect, and warns once with its place and what to use instead", async (context) => {
-  const { mock, client, map, warnings } = await start(context);
-  const lock = await client.lock("a");
-  for (const [call, name, advice] of [
-    [() => map.get("a"), "map.get", "tx.get"],
-    [() => map.set("a", 1), "map.set", "tx.set"],
-    [() => map.update("a", () => 2), "map.update", "tx.get and tx.set"],
-    [() => map.keys(), "map.keys", "tx.keys"],
-    [() => map.forEach(() => {}), "map.forEach", "tx.forEach"],
-    [async () => { for await (const entry of map) void entry; }, "map[Symbol.asyncIterator]", "tx.entries"],
-    [() => map.deleteRange({ prefix: "a" }), "map.deleteRange", "tx.deleteRange"],
-    [() => Promise.all(["a"].map(client.get, client)), "client.get", "tx.get"],
-    [() => client.map("n").put("a", "1"), "client.put", "tx.set"],
-    [() => client.transact([], [del("a")]), "client.transact", "the same tx"],
-    [() => client.transact((tx) => tx.set(map, "a", 1)), "client.transact", "the same tx"],
-    [() => lock.transact((tx) => tx.set(map, "a", 1)), "lock.transact", "the same tx"],
-  ]) {
-    const [warned, sent] = [warnings().length, mock.requests.length];
-    for (const owner of [client, lock]) await owner.transact((tx) => tx.get(map, "a").then(call));
-    assert.equal(warnings().length, warned + 1, `${call}`);
-    for (const part of [`${name} at ${import.meta.url}:`, `Use ${advice}`, "outsideTransaction("]) assert.ok(warnings().at(-1).includes(part), warnings().at(-1));
-    assert.ok(mock.requests.length >= sent + 5, `${call}`);
+const refusal = (call) => ({ code: "RAFTMAP_TRANSACTION", message: new RegExp(`^${RegExp.escape(call)} .*(tx.*outsideTransaction|outsideTransaction.*tx)`) });
+const methodsOf = (object, ...left) => Object.getOwnPropertyNames(Object.getPrototypeOf(object)).filter((name) => !["constructor", ...left].includes(name));
+
+test("each call beside tx fails its transaction, even if nothing awaits it", async (context) => {
+  const { mock, client, map } = await start(context);
+  const lock = await client.lock("a", { ttlMs: 600_000 });
+  const calls = [
+    ...methodsOf(map, "stale", "watch", "mirror").map((name) => [`map.${name}`, () => map[name]("a", 1)]),
+    ...methodsOf(client, "map", "typed", "watch", "mirror", "members", "close").map((name) => [`client.${name}`, () => client.map("n")[name]("a", "1")]),
+    ["map[Symbol.asyncIterator]", () => map[Symbol.asyncIterator]()],
+    ["client.transact", () => client.transact((tx) => tx.set(map, "a", 1))],
+    ["lock.transact", () => lock.transact([del("a")])],
+    ["lock.release", () => lock.release()],
+  ];
+  mock.requests.length = 0;
+  for (const [name, call] of calls) {
+    for (const owner of [client, lock]) await assert.rejects(owner.transact(async (tx) => void call(await tx.set(map, "b", 1))), refusal(name));
   }
+  assert.deepEqual(mock.requests.filter(({ method }) => method !== "Members"), []);
 });
 
-test("a change after a swap warns", async (context) => {
-  const { client, map, warnings } = await start(context);
-  await client.transact(async (tx) => {
+test("so does one in a synchronous function", async (context) => {
+  const { mock, client, map } = await start(context);
+  await assert.rejects(map.update("a", () => (map.set("b", 1), 2)), refusal("map.set"));
+  await assert.rejects(map.transact(["a"], () => void client.get("b")), refusal("client.get"));
+  await assert.rejects(map.update("a", () => map.update("b", () => 1)), refusal("update"));
+  await assert.rejects(map.update("a", () => outsideTransaction(() => map.update("b", () => 1))), refusal("update"));
+  assert.ok(mock.requests.every(({ method }) => ["Members", "Get"].includes(method)));
+  const meant = [];
+  await map.update("a", () => meant.push(outsideTransaction(() => map.set("c", 1))));
+  await Promise.all(meant);
+});
+
+test("a function stays inside after outsideTransaction, and within the transaction of another client", async (context) => {
+  const { client, other, map } = await start(context);
+  await client.transact(async () => {
+    await assert.rejects(outsideTransaction(() => client.transact(() => map.has("a"))), refusal("map.has"));
+    assert.throws(() => map.get("a"), refusal("map.get"));
+    await assert.rejects(other.transact(() => map.delete("a")), refusal("map.delete"));
+  });
+});
+
+test("a change after a set fails the transaction, unless the object is set again", async (context) => {
+  const { mock, client, map } = await start(context);
+  const fill = (tx) => {
+    const cart = { items: [] };
+    tx.set(map, "ann", cart);
+    cart.items.push("tea");
+    return cart;
+  };
+  const swap = async (tx) => {
     tx.set(map, "ann", { item: "tea" });
     tx.set(map, "bob", { item: "milk" });
     const [ann, bob] = [await tx.get(map, "ann"), await tx.get(map, "bob")];
     tx.set(map, "ann", bob);
     tx.set(map, "bob", ann);
     bob.item = "bread";
-  });
-  assert.match(warnings().join(), /changed an object after setting it/);
+  };
+  for (const change of [fill, swap]) await assert.rejects(client.transact(change), { name: "TypeError", message: /after setting it to "ann"/ });
+  assert.deepEqual(mock.requests, []);
+  await client.transact((tx) => tx.set(map, "ann", fill(tx)));
+  assert.equal(atob(mock.requests.at(-1).request.maps[0].then[0].put.value), '{"items":["tea"]}');
 });
 
-test("each method of a map that reads or writes warns", async (context) => {
-  const { client, warnings } = await start(context);
-  const closed = client.map("m");
-  const map = closed.typed("m");
-  closed.close();
-  const names = Object.getOwnPropertyNames(Object.getPrototypeOf(map)).filter((name) => !["constructor", "stale", "watch", "mirror"].includes(name));
-  await client.transact(() => Promise.allSettled(names.map(async (name) => void await map[name](name === "range" ? {} : undefined).catch(() => {}))));
-  assert.deepEqual(warnings().map((warning) => /map\.(\w+)/.exec(warning)[1]), names);
-});
-
-test("synchronous functions warn, too, and what was refused there stays refused", async (context) => {
-  const { client, map, warnings } = await start(context);
-  const calls = [];
-  await map.update("a", () => calls.push(map.set("b", 1), outsideTransaction(() => map.set("c", 1))));
-  await map.transact(["a"], () => calls.push(client.get("b")));
-  await assert.rejects(map.update("a", () => outsideTransaction(() => map.update("b", () => 1))), /cannot be called in the function/);
-  await Promise.all(calls);
-  assert.deepEqual(warnings().map((warning) => warning.split(" ")[1]), ["map.set", "client.get"]);
-});
-
-test("a function stays inside after outsideTransaction, and within the transaction of another client", async (context) => {
-  const { client, other, map, warnings } = await start(context);
-  await client.transact(async () => {
-    await outsideTransaction(() => client.transact(() => map.has("a")));
-    await map.get("a");
-    await other.transact(() => map.delete("a"));
-  });
-  assert.deepEqual(warnings().map((warning) => warning.split(" ")[1]), ["map.has", "map.get", "map.delete"]);
-});
-
-test("nothing else warns", async (context) => {
-  const { mock, client, other, map, warnings } = await start(context);
+test("nothing else is refused", async (context) => {
+  const { mock, client, other, map } = await start(context);
   let outliving, endFirst, endSecond;
   const second = client.transact(() => new Promise((resolve) => (endSecond = resolve)));
   const first = new Promise((resolve) => (endFirst = resolve));
@@ -104,5 +98,4 @@ test("nothing else warns", async (context) => {
   await outliving;
   endSecond();
   await second;
-  assert.deepEqual(warnings(), []);
 });

@@ -9,7 +9,8 @@ import { startMock } from "./mock.js";
 async function start(context) {
   const state = { next: 10 };
   const write = () => ({ revision: `${state.next++}`, succeeded: true, deleted: "1", results: [{}] });
-  const mock = await startMock(context, { Put: write, Delete: write, Txn: write, DropMap: write, Commit: write, Count: { keys: "1", done: true } });
+  const Get = ({ ranges = [] }) => ({ results: [{ entry: { key: "YQ==", value: "MQ==", revision: "5" } }], ranges: ranges.map(() => ({ keys: "1" })) });
+  const mock = await startMock(context, { Put: write, Delete: write, Txn: write, DropMap: write, Commit: write, Count: { keys: "1", done: true }, Get });
   const client = new Client(mock.address, { timeoutMs: 60_000 });
   context.after(() => client.close());
   /** Of the reads since the last call. */

@@ -1,4 +1,3 @@
-export { BOUNDS };
 export { TypedMap };
 import { Scan } from "../scan.cjs";
 import { TypedMirror } from "./mirror.cjs";
@@ -10,7 +9,6 @@ export type RangeOptions = Omit<import("../client.cjs").ScanOptions, "keysOnly">
 export type KeyRange<K> = import("./coding.cjs").KeyRange<K>;
 export type LoopOptions<K> = KeyRange<K> & RangeOptions;
 export type Synchronous<R> = R extends PromiseLike<unknown> ? never : R;
-declare const BOUNDS: string[];
 /**
  * A map of the cluster with keys of the type `K` and values of the type `V`. It has the methods of `Map` as async calls, and keeps its keys
  * in order. A stored key or value of another type causes a `DecodeError`.
@@ -72,10 +70,11 @@ declare class TypedMap<K, V> {
     /** Deletes a key and returns whether it existed. @param {K} key @param {CallOptions} [options] */
     delete(key: K, options?: CallOptions): Promise<boolean>;
     /**
-     * Deletes the keys that a range has when the call begins, and returns how many it has deleted. This takes several steps, so it is not
-     * atomic: after `OutcomeUnknown`, some of the keys can be gone.
+     * Deletes the keys of a range in one atomic step, and returns their number. A range that does not fit into one request, by default 10,000
+     * keys, fails with the code `TOO_LARGE`, and nothing is deleted: pass a `limit`, and repeat the call until it returns 0. For all keys, use
+     * `clear`.
      * @param {KeyRange<K>} range
-     * @param {CallOptions & { limit?: number, reverse?: boolean }} [options] The timeout is that of each step.
+     * @param {CallOptions & { limit?: number, reverse?: boolean }} [options]
      * @returns {Promise<number>}
      */
     deleteRange(range: KeyRange<K>, options?: CallOptions & {

@@ -14,6 +14,7 @@ export type RangeCondition = import("./store.cjs").RangeCondition;
 export type Reader = {
     read: (places: Place[], spans: Span[]) => Promise<import("./store.cjs").Read>;
     scan: (query: Query, limit: number) => Promise<import("./listing.cjs").Page>;
+    checkFits: (places: Place[]) => Promise<void>;
     /**
      * Whether the servers are known to have conditions on ranges.
      */
@@ -30,6 +31,8 @@ declare class Snapshot {
     #private;
     /** The ranges that the function has asked for, without their limits. @type {Span[]} */
     asked: Span[];
+    /** Whether the function deletes one of them. */
+    deletesRange: boolean;
     /** @param {Reader} reader */
     constructor(reader: Reader);
     /** The conditions of the commit on ranges. */
@@ -51,4 +54,6 @@ declare class Snapshot {
     list(query: Query, written: import("./listing.cjs").Written, limit: number): Promise<import("./listing.cjs").Listing>;
     /** The number of stored keys in each span. Rejects like `get`. @param {Span[]} spans */
     count(spans: Span[]): Promise<number[]>;
+    /** Rejects if one request cannot name these keys. @param {Place[]} places of one map */
+    checkFits(places: Place[]): Promise<void>;
 }

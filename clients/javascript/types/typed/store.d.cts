@@ -1,4 +1,5 @@
 export { isUnsupported };
+export { needsLimit };
 export { needsUpgrade };
 export { ranOutOfTime };
 export { Store };
@@ -16,6 +17,7 @@ export type Send = (message: any) => Promise<any>;
 export type Requests = {
     get: (key: string, options: import("../client.cjs").ReadOptions) => Promise<any>;
     read: (method: string, message: any, options: RequestOptions) => Promise<any>;
+    readCluster: (method: string, options: RequestOptions) => Promise<any>;
     readAnew: (method: string, attempt: (send: Send) => Promise<any>, options: RequestOptions) => Promise<any>;
     write: (method: string, message: any, options: RequestOptions) => Promise<any>;
     count: (options: import("../client.cjs").ReadOptions, range?: import("../data.cjs").Range) => Promise<number>;
@@ -24,7 +26,6 @@ export type Requests = {
     enter: (limit: Limit, options: RequestOptions) => () => void;
     inMap: (name: string) => Requests;
     atOnce: Requests;
-    pinned: Requests;
     shared: Requests;
     home: import("../home.cjs").Home;
     map: string;
@@ -54,8 +55,6 @@ declare class Store {
     get hasTurn(): boolean;
     /** Whether the servers are known to have conditions on ranges. */
     get hasRanges(): boolean;
-    /** Moves to the cluster that has replaced this one, if a request has failed for that reason. Returns whether it did. @param {unknown} error */
-    moveAfter(error: unknown): boolean;
     /** @param {Place[]} places @param {RequestOptions} options @returns {Promise<Read>} */
     read(places: Place[], options: RequestOptions): Promise<Read>;
     /** @param {Place[]} places @param {Span[]} spans @param {RequestOptions} options @returns {Promise<Read>} */
@@ -77,8 +76,10 @@ declare class Store {
      * @param {RequestOptions} options
      */
     commit(drafts: Change[], conditions: RangeCondition[], options: RequestOptions): Promise<boolean>;
+    /** Rejects if one request cannot name these keys. It sends conditions alone, which change nothing. @param {Place[]} places of one map @param {RequestOptions} options */
+    checkFits(places: Place[], options: RequestOptions): Promise<void>;
     /**
-     * The same for one map and without a turn, which all releases of the server offer. After a conflict, it returns the new entries.
+     * Like `commit`, for one map and without a turn, which all releases of the server offer. After a conflict, it returns the new entries.
      * @param {import("./draft.cjs").Draft[]} drafts
      * @param {RequestOptions} options
      * @returns {Promise<{ succeeded: boolean, entries: (Entry | undefined)[] }>}
@@ -98,3 +99,5 @@ declare const ranOutOfTime: (error: unknown) => boolean;
 declare const isUnsupported: (error: unknown) => error is NotApplied;
 /** The error of a call that the servers do not know yet. @param {NotApplied} error @param {string} what such as "ttlMs needs" */
 declare const needsUpgrade: (error: NotApplied, what: string) => NotApplied;
+/** The error of a transaction that deletes a range, and does not fit into one request. @param {NotApplied} error */
+declare function needsLimit(error: NotApplied): NotApplied;

@@ -1,6 +1,6 @@
 export { Transaction };
 import { Scan } from "../scan.cjs";
-import { BOUNDS, TypedMap } from "./map.cjs";
+import { TypedMap } from "./map.cjs";
 export type Given<T> = [T][T extends unknown ? 0 : never];
 export type KeyRange<K> = import("./coding.cjs").KeyRange<Given<K>>;
 export type Order = {
@@ -99,6 +99,8 @@ declare class Transaction {
     /**
      * Sets a key to the value as it is now. If the transaction has read the key, it keeps its expiry unless `ttlMs` is given, and the fields
      * that the map's type does not know. An object that was read from another key brings its own unknown fields instead.
+     *
+     * If you change the object afterwards, set it again. A change that would be lost fails the transaction with a `TypeError`.
      * @template K, V
      * @param {TypedMap<K, V>} map
      * @param {Given<K>} key
@@ -133,7 +135,9 @@ declare class Transaction {
     /** Deletes a key, if it exists. @template K, V @param {TypedMap<K, V>} map @param {Given<K>} key */
     delete<K, V>(map: TypedMap<K, V>, key: Given<K>): void;
     /**
-     * Deletes the keys of a range, and returns their number. Unlike on the map, this is atomic, so the keys must fit into one request.
+     * Deletes the keys of a range, and returns their number. They must fit into one request, with the other writes.
+     *
+     * A range whose given bounds are all `undefined` causes a `TypeError`, as on the map. For all keys, pass `{}`.
      * @template K, V
      * @param {TypedMap<K, V>} map
      * @param {KeyRange<K>} range

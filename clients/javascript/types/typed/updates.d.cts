@@ -7,6 +7,7 @@ export type Source = {
     calls: import("./store.cjs").Requests;
     name: string;
     timeoutMs: number;
+    transact: (change: (tx: import("./tx.cjs").Transaction) => unknown, options?: import("../client.cjs").CallOptions) => Promise<any>;
 };
 /**
  * The map behind a typed map.
@@ -15,6 +16,7 @@ export type Source = {
  * @property {import("./store.cjs").Requests} calls Those of the client.
  * @property {string} name
  * @property {number} timeoutMs
+ * @property {(change: (tx: import("./tx.cjs").Transaction) => unknown, options?: import("../client.cjs").CallOptions) => Promise<any>} transact
  */
 /**
  * @template K, V, R
