@@ -458,7 +458,7 @@ class Client {
    * `await client.scan("user/")` for an array.
    * @param {Data | Range} [range] A prefix, or a range. Everything by default.
    * @param {ScanOptions} [options]
-   * @returns {Scan}
+   * @returns {Scan<Entry>}
    */
   scan(range = "", options = {}) {
     requireOptions("scan(range, options)", withoutIndex(arguments), 1, SCAN_OPTIONS);

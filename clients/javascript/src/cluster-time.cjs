@@ -20,7 +20,7 @@ class ClusterTime {
   #confirmedAt = -Infinity;
   #refreshAt = -Infinity;
 
-  /** @param {() => Promise<{ timeMs?: string }>} ask */
+  /** @param {() => Promise<{ clusterTimeMs?: string }>} ask */
   constructor(ask) {
     this.#ask = ask;
   }
@@ -44,8 +44,8 @@ class ClusterTime {
     if (uptimeMs() < this.#refreshAt) return;
     this.#refreshAt = uptimeMs() + REFRESH_EVERY;
     try {
-      const { timeMs = "0" } = await this.#ask();
-      this.#askedOffset = Number(timeMs) - uptimeMs();
+      const { clusterTimeMs = "0" } = await this.#ask();
+      this.#askedOffset = Number(clusterTimeMs) - uptimeMs();
     } catch (error) {
       // The watch reports the failure of a server, and its next confirmation leads here again.
       if (!(/** @type {{ isFinal?: boolean }} */ (error).isFinal)) this.#refreshAt = -Infinity;

@@ -282,17 +282,19 @@ test("64 callers book overlapping hours while leaders are killed: none overlap, 
 
 test("a map deletes a range atomically, beside a busy writer", async () => {
   const [map, rival] = [client, other].map((one) => one.typed("carts"));
-  await map.setMany(Array.from({ length: 2000 }, (_, at) => [`ann/item-${at}`, 1]));
-  let count = 0;
-  const addItem = () => rival.setMany([[`ann/new-${++count}`, 1], [`ann/total-${count}`, 1]]);
-  await whileBusy([addItem], () => map.deleteRange({ prefix: "ann/" }));
-  const left = await map.keys();
-  assert.deepEqual(left.filter((key) => !key.includes("total")), left.filter((key) => key.includes("total")).map((key) => key.replace("total", "new")));
+  await map.setMany(times(5000, (at) => [`ann/item-${at}`, 1]));
+  await map.set("ann/total", 5000);
+  const addItem = async () => {
+    await until("the deletion shows", async () => !await rival.has("ann/item-0"));
+    await rival.setMany([["ann/new", 1], ["ann/total", 1]]);
+  };
+  await Promise.all([whileBusy([() => rival.set("ann/busy", 1)], () => map.deleteRange({ prefix: "ann/" })), addItem()]);
+  assert.deepEqual(await map.keys({ after: "ann/busy" }), ["ann/new", "ann/total"]);
 });
 
 test("a range that does not fit one request is refused as a whole, and deleted with a limit", async () => {
   const map = client.typed("backlog", { keys: "number" });
-  for (const first of [0, 6000]) await map.setMany(Array.from({ length: 6000 }, (_, at) => [first + at, 1]));
+  for (const first of [0, 6000]) await map.setMany(times(6000, (at) => [first + at, 1]));
   const refusal = { name: "NotApplied", code: "TOO_LARGE", message: /pass a limit, such as \{ limit: 1000 \}, and repeat the call until it returns 0/ };
   await assert.rejects(map.deleteRange({ start: 0 }), refusal);
   await assert.rejects(client.transact((tx) => tx.deleteRange(map, {})), refusal);

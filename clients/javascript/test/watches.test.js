@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { after, test } from "node:test";
 import { Client, extend, readCertificates } from "raftmap";
-import { Cluster } from "./servers.js";
+import { Cluster, until } from "./servers.js";
 
 const timeoutMs = 60_000;
 const cluster = await Cluster.start({ after });
@@ -97,6 +97,19 @@ test("a watch goes on when the server that was asked stops responding or is kill
     await see(`${id} is killed`);
     await cluster.revive(id);
   }
+});
+
+test("a mirror hides an entry that expires while an idle cluster has stopped responding", async (context) => {
+  await client.put("session/ann", "admin", { ttlMs: 4000 });
+  const expiresAt = performance.now() + 4000;
+  const mirror = await client.mirror("session/");
+  context.after(() => mirror.close());
+  let ageMs = 0;
+  await until("a server has confirmed the copy again", () => ageMs > (ageMs = mirror.ageMs));
+  for (const id of cluster.ids) cluster.signal(id, "SIGSTOP");
+  context.after(() => cluster.ids.forEach((id) => cluster.signal(id, "SIGCONT")));
+  await until("the entry has expired", () => performance.now() > expiresAt + 1500);
+  assert.deepEqual(mirror.entries(), []);
 });
 
 test("a signal, and closing the client, end a watch", async () => {

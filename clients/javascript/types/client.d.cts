@@ -756,9 +756,9 @@ declare class Client {
      * `await client.scan("user/")` for an array.
      * @param {Data | Range} [range] A prefix, or a range. Everything by default.
      * @param {ScanOptions} [options]
-     * @returns {Scan}
+     * @returns {Scan<Entry>}
      */
-    scan(range?: Data | Range, options?: ScanOptions): Scan;
+    scan(range?: Data | Range, options?: ScanOptions): Scan<Entry>;
     /**
      * Returns the entries of a range, then every change to them, as they come: `for await (const { changes } of client.watch("user/"))`.
      *

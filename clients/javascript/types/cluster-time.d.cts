@@ -1,9 +1,9 @@
 export { ClusterTime };
 declare class ClusterTime {
     #private;
-    /** @param {() => Promise<{ timeMs?: string }>} ask */
+    /** @param {() => Promise<{ clusterTimeMs?: string }>} ask */
     constructor(ask: () => Promise<{
-        timeMs?: string;
+        clusterTimeMs?: string;
     }>);
     /** In milliseconds since 1970. */
     get nowMs(): number;

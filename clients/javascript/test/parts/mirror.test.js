@@ -40,7 +40,8 @@ test("reads fail while the servers refuse the mirror, which warns once and conti
   const { mock: warnings } = context.mock.method(process, "emitWarning", () => {});
   const mirror = await client.typed("m").mirror();
   page = new Refusal("DENIED");
-  for (let errors = 0; errors < 2; ) await mirror.changed().catch(({ code }) => (errors += Number(code === "DENIED")));
+  let errors = 0;
+  await until("the mirror was refused twice", () => mirror.changed().then(() => false, ({ code }) => code === "DENIED" && ++errors === 2));
   for (const read of [() => mirror.get("a"), () => mirror.has("a"), () => mirror.keys(), () => [...mirror]]) assert.throws(read, { code: "DENIED" });
   page = { through: "5" };
   await until("the mirror is current without a change", () => mirror.get("a") === 1);
@@ -53,7 +54,7 @@ test("an entry expires by the cluster's time while no server responds, although 
   const MINUTE = 60_000;
   const expiring = (key, minutes) => ({ cause: "PUT", revision: "5", entry: { ...entry(key, "1"), expiresAtMs: `${minutes * MINUTE}` } });
   const pages = new Map([["0", { through: "5", reset: true, clusterTimeMs: `${MINUTE}`, changes: [expiring("a", 60), expiring("b", 90), put("c", "1")] }]]);
-  const mock = await startMock(context, { WatchPage: ({ after }) => pages.get(after), Time: { timeMs: `${50 * MINUTE}` } });
+  const mock = await startMock(context, { WatchPage: ({ after }) => pages.get(after), Time: { clusterTimeMs: `${50 * MINUTE}` } });
   const client = new Client(mock.address, { timeoutMs: 60_000 });
   context.after(() => client.close());
   const mirror = await client.typed("m").mirror();
