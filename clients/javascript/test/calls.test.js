@@ -122,7 +122,7 @@ test("a scan returns a range in order, page by page", async () => {
   assert.deepEqual(await read("scan/none"), []);
   const [entry] = await client.scan("scan/", { keysOnly: true, limit: 1 });
   assert.deepEqual([entry.keyText, entry.value.length], ["scan/10", 0]);
-  assert.throws(() => client.scan("scan/", { limit: 0 }), RangeError);
+  assert.deepEqual(await read("scan/", { limit: 0 }), []);
   await assert.rejects(client.scan("scan/", { minRevision: 2n ** 60n, timeoutMs: 100 }).finally(() => {}), NotApplied);
   assert.equal(await client.scan("scan/", { minRevision: 2n ** 60n, timeoutMs: 100 }).catch(() => "failed"), "failed");
 });

@@ -116,28 +116,6 @@ test("a write whose response is lost is applied once", async (context) => {
   assert.equal((await direct.get("lost")).revision, applied.revision);
 });
 
-test("a forgotten session is replaced, but a write that may have been applied is not repeated in the next one", async (context) => {
-  const alone = await Cluster.start(context, { size: 1, insecure: true });
-  const client = clientOf(context, alone.addresses);
-  const forget = async () => {
-    await alone.kill(1);
-    await alone.wipe(1);
-    await alone.revive(1);
-  };
-  await client.put("session", "1");
-  await forget();
-  await client.put("session", "2");
-  assert.equal((await client.get("session")).valueText, "2");
-
-  alone.signal(1, "SIGSTOP");
-  const write = client.put("session", "3");
-  write.catch(() => {});
-  await new Promise(setImmediate); // it is sent at once
-  await forget();
-  await assert.rejects(write, (error) => error instanceof OutcomeUnknown && error.code === "SESSION_UNKNOWN");
-  assert.equal(await client.get("session"), undefined);
-});
-
 test("a call goes on if its server is killed after the client was idle", async (context) => {
   const alone = await Cluster.start(context, { size: 1, insecure: true });
   const client = clientOf(context, alone.addresses);

@@ -127,7 +127,7 @@ test("certificates that cannot be used are refused with the reason", () => {
     [{ ca: `${ca}`.replace(/\n.{20}/, "\nAAAA"), certificate, key }, /the CA certificate is damaged/],
     [{ certificate, key }, /requires TLS/],
     [{ token }, /requires TLS/],
-    [{ ca, cert: certificate, key }, /there is no option cert/],
+    [{ ca, cert: certificate, key }, /has no option cert/],
   ]) {
     assert.throws(() => new Client("a:1", options), reason);
   }

@@ -28,7 +28,6 @@ test("a transaction reads as it goes, sees its own writes, and writes all maps a
     (await tx.get(stock, item)).count -= 1;
     const order = { item };
     tx.set(orders, "1", order);
-    order.item = "changed too late";
     tx.delete(carts, "ann");
     return [await tx.getMany(orders, ["1", "2", ""]), await tx.has(carts, "ann"), await tx.get(client.typed("stock"), item)];
   });

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 
 const ENTRY = { key: "YQ==", value: "MQ==", revision: "5" };
 
-const CODES = { INVALID: 1, TOO_LARGE: 2, OVERLOADED: 3, DEADLINE: 6, DENIED: 12, UNSUPPORTED: 18 };
+const CODES = { INVALID: 1, TOO_LARGE: 2, OVERLOADED: 3, DEADLINE: 6, DENIED: 12, SESSION_UNKNOWN: 13, UNSUPPORTED: 18 };
 
 /** An answer that is a `Failure` with the outcome NOT_APPLIED. */
 export class Refusal {
