@@ -29,7 +29,7 @@ def interpreters(clients: Path, rust: Path) -> list[Interpreter]:
         Interpreter("python", [*python, "threads"], as_in_python, can_wait=False),
         Interpreter("asyncio", [*python, "asyncio"], as_in_python),
         Interpreter("javascript", javascript, Language(has_identity=True)),
-        Interpreter("rust", [str(rust)], Language(has_identity=False), warns_once=True),
+        Interpreter("rust", [str(rust)], Language(has_identity=False)),
     ]
 
 

@@ -41,7 +41,8 @@ class Outcome:
     store: Store
     #: What the reads have returned. `None`: the call is refused.
     results: list[Any] | None
-    warns: bool = False
+    #: Those of a refusal.
+    errors: set[str] = field(default_factory=set)
 
 
 @dataclass(eq=False)
@@ -94,7 +95,6 @@ class Function:
         self.store, self.language = store, language
         self.variables: dict[int, Object | None] = {}
         self.results: list[Any] = []
-        self.warns = False
 
     def new(self, to: int, value: Json, if_absent: bool) -> None:
         if not (if_absent and self.variables.get(to)):
@@ -120,7 +120,7 @@ class Function:
 
 
 class Transaction(Function):
-    """The function of the client's transaction. That of an `update` is a get and a set."""
+    """The function of the client's transaction. That of an `update` is a get and a set. A direct call is one step."""
 
     def __init__(self, store: Store, language: Language) -> None:
         super().__init__(store, language)
@@ -162,9 +162,18 @@ class Transaction(Function):
         cell = self.cells.setdefault(place, Cell(self.store.get(place), is_unread=True))
         cell.entry = Entry(cell.entry.value + number, cell.entry.days) if cell.entry else Entry(number)
 
-    def escape(self, meant: bool) -> None:
-        """A read outside of the transaction."""
-        self.warns |= not meant
+    def escape(self, meant: bool, writes: bool) -> None:
+        """A call outside of the transaction. One that is meant only reads."""
+        if not meant:
+            raise Refused("the call is no part of the transaction", "beside tx")
+
+    def pop(self, place: Place) -> None:
+        """Through a map of objects, which cannot decode a number."""
+        entry = self._read(place).entry
+        if entry and place[0] == NUMBERS:
+            raise Refused("the value has another type", "unreadable")
+        self.results.append(entry and view(entry.value))
+        self.delete(place)
 
     def has(self, place: Place) -> None:
         cell = self._read(place)
@@ -207,9 +216,10 @@ class Transaction(Function):
         cell.entry = cell.entry and Entry(cell.entry.value, days)
 
     def commit(self) -> Store:
+        drops_change = False
         for cell in self.cells.values():
-            self.warns |= self._has_late_change(cell)
             self._store_late_change(cell)
+            drops_change |= self._has_late_change(cell)
             if cell.entry and cell.owned and cell.owned.value != view(cell.entry.value):
                 cell.entry = Entry(written(cell.owned.value, cell.entry.value), cell.entry.days)
         if any(each.value != before for each, before in self.superseded.items()):
@@ -217,6 +227,8 @@ class Transaction(Function):
         is_lost = any(not cell.was_carried and not self.cells[place].entry for place, cell in self.removed)
         if is_lost and any(cell.is_new for cell in self.cells.values()):
             raise Refused("it may be a move that loses unknown fields")
+        if drops_change:
+            raise Refused("a change after a set would be dropped", "type error")
         entries = self.store | {place: cell.entry for place, cell in self.cells.items()}
         return {place: entry for place, entry in entries.items() if entry}
 
@@ -273,7 +285,7 @@ class Transaction(Function):
         if all(target is cell for target in cell.given.targets):
             if cell.owned:
                 self.superseded[cell.owned], cell.owned = view(cell.entry.value), None
-            self.warns, cell.given.as_set = True, deepcopy(cell.given.value)
+            cell.given.as_set = deepcopy(cell.given.value)
             cell.entry = Entry(written(cell.given.value, cell.entry.value), cell.entry.days)
 
 
@@ -302,10 +314,10 @@ class NamedKeys(Function):
 
     def commit(self) -> Store:
         store, kept = {place: entry for place, entry in self.store.items() if place[0] != "0"}, [*self.objects.values()]
+        drops_change = False
         for place, each in self.objects.items():
             old = self.read.get(place)
-            if kept.count(each) > 1 and self.as_set.get(place, each.value) != each.value:
-                raise Refused("two keys share an object that was changed")
+            drops_change |= kept.count(each) > 1 and self.as_set.get(place, each.value) != each.value
             if old and place not in self.as_set and each.value == view(old.value):
                 store[place] = old
             else:
@@ -315,19 +327,42 @@ class NamedKeys(Function):
         has_new = any(place not in self.read and not each.source for place, each in self.objects.items())
         if has_new and any(has_unknown_fields(self.read[place].value) for place in gone):
             raise Refused("it may be a move that loses unknown fields")
+        if drops_change:
+            raise Refused("two keys share an object that was changed", "type error")
         return store
 
     def _passed(self, value: Object) -> Object:
         return value if self.language.has_identity else replace(value, value=deepcopy(value.value), source=None)
 
 
+class Release(Function):
+    """The block of a lock, which ends with its release."""
+
+    is_lost = is_loss_seen = False
+
+    def lose(self) -> None:
+        """Deletes the key of the lock."""
+        self.is_lost = True
+
+    def look(self) -> None:
+        """Returns whether an empty transaction of the lock succeeds."""
+        self.is_loss_seen = self.is_lost
+        self.results.append(not self.is_lost)
+
+    def commit(self) -> Store:
+        if self.is_lost and not self.is_loss_seen:
+            raise Refused("the lock was lost unnoticed", "not applied")
+        return self.store
+
+
 def run(call: str, steps: list[Json], store: Store, language: Language) -> Outcome:
-    function = (NamedKeys if call == "named keys" else Transaction)(store, language)
+    kinds: dict[str, type[Function]] = {"named keys": NamedKeys, "release": Release}
+    function = kinds.get(call, Transaction)(store, language)
     try:
         for step in steps:
             arguments = {name: value for name, value in step.items() if name != "op"}
             getattr(function, step["op"].replace(" ", "_"))(**arguments)
         after = function.commit()
-    except Refused:
-        return Outcome(store, None)
-    return Outcome(after, function.results, function.warns)
+    except Refused as refusal:
+        return Outcome(store, None, refusal.errors)
+    return Outcome(after, function.results)

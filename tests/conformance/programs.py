@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from itertools import count
 from random import Random
 
-from .model import NUMBERS, Entry, Place, Store
+from .model import NUMBERS, Entry, Place, Store, selected
 from .values import Json, view
 
 OBJECT_PLACES = ["0a", "0b", "0c", "1a"]
@@ -16,16 +16,20 @@ NUMBER_PLACES = ["2a", "2b"]
 PLACES = [*OBJECT_PLACES, *NUMBER_PLACES, "0ab", "0d", "2c"]
 
 #: How often each call, step and fault is drawn.
-CALLS = {"transaction": 12, "lock": 2, "named keys": 4, "update": 2}
+CALLS = {"transaction": 12, "lock": 2, "named keys": 4, "update": 2, "direct": 3, "release": 1}
 LOCAL_STEPS = {"new": 2, "copy": 2, "change": 5}
 KEY_STEPS = {"get": 4, "set": 7, "delete": 3}
 TRANSACTION_STEPS = {"has": 1, "expire": 1, "move": 2, "replace": 1, "range": 5}
 NUMBER_STEPS = {"add": 5, "get number": 2, "set number": 1, "delete": 1, "has": 1, "range": 2}
+DIRECT_STEPS = {"pop": 1, "range": 2}
+RELEASE_STEPS = {"lose": 1, "look": 1}
 RANGE_KINDS = {"items": 5, "keys": 2, "count": 3, "delete": 1}
 FAULTS = {"none": 40, "conflict": 24, "lost reply": 6, "block": 1}
 #: Only a function that can wait can be interrupted.
 TRANSACTION_FAULTS = {"hang": 1, "cancel": 2, "cancel without reply": 2}
 LOCK_FAULTS = {"lost lock": 30}
+#: These calls have no function that could run again. In a race, rivals write while the call waits for its first reply.
+OWN_FAULTS = {"direct": {"none": 2, "race": 4, "lost reply": 1}, "release": {"none": 4, "lost reply": 2, "throw": 1}}
 
 
 @dataclass(frozen=True)
@@ -53,7 +57,7 @@ class Program:
     steps: list[Json]
     #: What happens at the step `pause`.
     fault: str
-    #: For a conflict: one for each run of the function. A third would wait for the call's turn.
+    #: For a conflict: one for each run of the function. A third would wait for the call's turn. Also for a race.
     rivals: list[Rival]
 
 
@@ -73,22 +77,31 @@ class Generator:
             faults = faults | {"throw": 2}
         if call in ("transaction", "lock"):
             faults = faults | TRANSACTION_FAULTS | (LOCK_FAULTS if call == "lock" else {})
-        fault = self._draw(faults)
+        fault = self._draw(OWN_FAULTS.get(call, faults))
         if fault != "none":
             # The end is special: the commit follows.
             at = len(steps) if self._chance(0.3) else self._random.randint(0, len(steps))
-            steps.insert(at, {"op": "pause"})
+            steps.insert(0 if call == "direct" else at, {"op": "pause"})
         # The place of a range is a whole map.
         places = [
             place for step in steps for place in PLACES if place == step.get("place") or place[0] == step.get("place")
         ]
+        if fault == "race" and "options" in steps[-1]:
+            # Only writes within the range can show that its delete has several steps.
+            keys = selected([place[1:] for place in places], **steps[-1]["options"] | {"limit": None})
+            places = [place for place in places if place[1:] in keys] or places
+        writes = {"conflict": self._random.randint(1, 2), "race": 4}.get(fault, 0)
         rivals = [
             Rival(place, self._random.choice(["put", "put", "delete", "expire"]), self._entry(place))
-            for place in self._random.choices(places, k=self._random.randint(1, 2) if fault == "conflict" else 0)
+            for place in self._random.choices(places, k=writes)
         ]
         return Program(self._seed, store, call, steps, fault, rivals)
 
     def _steps(self, call: str) -> list[Json]:
+        if call == "direct":
+            return [self._step(self._draw(DIRECT_STEPS), [*OBJECT_PLACES, *NUMBER_PLACES], "delete")]
+        if call == "release":
+            return [{"op": self._draw(RELEASE_STEPS)} for _ in range(self._random.randint(0, 3))]
         if call == "update":
             steps = [self._step("get", PLACES[:1]), self._step("new", []) | {"to": 0, "if_absent": True}]
             steps += [self._step(self._draw({"new": 1, "change": 3}), []) for _ in range(self._random.randint(0, 2))]
@@ -108,13 +121,14 @@ class Generator:
             steps[0] = self._step("range", places) | {"to": 0}
         extra = self._random.randint(1, 5) if self._chance(0.3) and "numbers" not in self._without else 0
         others = [self._step(self._draw(NUMBER_STEPS), NUMBER_PLACES) for _ in range(extra)]
-        if self._chance(0.05) and "escape" not in self._without:
-            others.append({"op": "escape", "meant": self._chance(0.5)})
+        if self._chance(0.08) and "escape" not in self._without:
+            meant = self._chance(0.4)
+            others.append({"op": "escape", "meant": meant, "writes": not meant and self._chance(0.5)})
         for step in others:
             steps.insert(self._random.randint(1, len(steps)), step)
         return steps
 
-    def _step(self, op: str, places: list[Place]) -> Json:
+    def _step(self, op: str, places: list[Place], range_kind: str | None = None) -> Json:
         step: Json = {"op": op}
         if op not in LOCAL_STEPS:
             step["place"] = self._random.choice(places)
@@ -137,7 +151,7 @@ class Generator:
             case "add" | "set number":
                 step["number"] = next(self._numbers) * self._random.choice([1, -1])
             case "range":
-                kind = self._draw(RANGE_KINDS)
+                kind = range_kind or self._draw(RANGE_KINDS)
                 step |= {"place": step["place"][0], "kind": kind, "options": self._options(kind)}
                 # Map 1 also has the lock.
                 step["options"] |= {"end": "l"} if step["place"] == "1" and "prefix" not in step["options"] else {}
@@ -145,9 +159,9 @@ class Generator:
 
     def _options(self, kind: str) -> Json:
         bounds: list[Json] = [{"prefix": "a"}, {"start": "ab"}, {"end": "c"}, {"start": "b", "end": "d"}]
-        if kind == "delete":
-            return self._random.choice(bounds)
-        options = self._random.choice([*bounds, {}, {}, {}, {"after": "a"}, {"start": "e", "end": "f"}])
+        if kind != "delete":
+            bounds += [{}, {}, {}, {"after": "a"}, {"start": "e", "end": "f"}]
+        options = self._random.choice(bounds)
         if kind != "count" and self._chance(0.3):
             options["reverse"] = True
         if kind != "count" and self._chance(0.4):

@@ -1,7 +1,7 @@
 """Runs programs in one interpreter against one server, injects their faults, and judges the outcomes.
 
-An interpreter reads a program as a line of JSON, and responds with a line: `results` or `error`, and `warned`. At the
-step `pause`, it writes `null`, and reads an order:
+An interpreter reads a program as a line of JSON, and responds with a line: `results` or `error`, and `warned`, which
+fails the program. At the step `pause`, it writes `null`, and reads an order:
 
 - `go`: continue.
 - `throw`: fail with an error of the program.
@@ -16,7 +16,8 @@ import json
 import select
 import subprocess
 import time
-from dataclasses import dataclass
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
 from itertools import count
 
 from raftmap import Client, extend
@@ -48,8 +49,6 @@ class Interpreter:
     command: list[str]
     language: Language
     can_wait: bool = True
-    #: Whether its warnings come once for each place, although each program stands for another one.
-    warns_once: bool = False
 
 
 @dataclass(frozen=True)
@@ -64,7 +63,6 @@ class Session:
         command = [*interpreter.command, self._proxy.endpoint]
         self._process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         self._maps: list[str] = []
-        self._calls_that_warned: set[str] = set()
         self._client.put("clock", "", ttl=DAY)
         clock = self._client.get("clock")
         assert clock
@@ -88,11 +86,8 @@ class Session:
         call = {"call": program.call, "maps": self._maps, "steps": program.steps, "timeout_ms": int(timeout * 1000)}
         response, pauses = self._ask(call), 0
         while response is None:
-            response, pauses = self._ask(self._inject(fault, program.rivals, pauses)), pauses + 1
-        if self._interpreter.warns_once and {"op": "escape", "meant": False} in program.steps:
-            if response["warned"]:
-                self._calls_that_warned.add(program.call)
-            response["warned"] = program.call in self._calls_that_warned
+            order = self._inject(fault, program.rivals, pauses)
+            response, pauses = self._ask(order, program.rivals if fault == "race" else []), pauses + 1
         self._proxy.cuts = False
         self._proxy.delivers.set()
         stored = self._stored()
@@ -102,7 +97,9 @@ class Session:
 
     def _inject(self, fault: str, rivals: list[Rival], run: int) -> str:
         """Returns the order for the interpreter."""
-        if run < len(rivals):
+        if fault == "race":
+            self._proxy.delivers.clear()
+        elif run < len(rivals):
             self._write(rivals[run])
         elif run == 0:
             match fault:
@@ -119,12 +116,15 @@ class Session:
                     return "cancel soon"
         return "go"
 
-    def _ask(self, message: object) -> Json | None:
+    def _ask(self, message: object, meanwhile: Sequence[Rival] = ()) -> Json | None:
         assert self._process.stdin
         assert self._process.stdout
         print(json.dumps(message), file=self._process.stdin, flush=True)
-        # After a cancellation, a client may need a reply to release its lock.
-        if not select.select([self._process.stdout], [], [], 0.1)[0]:
+        is_waiting = not select.select([self._process.stdout], [], [], 0.1)[0]
+        for rival in meanwhile:
+            self._write(rival)
+        # A call in a race needs its reply now. After a cancellation, a client may need one to release its lock.
+        if is_waiting:
             self._proxy.delivers.set()
         if not select.select([self._process.stdout], [], [], 3 * PATIENCE)[0]:
             raise TimeoutError(f"{self._interpreter.name} does not respond")
@@ -162,19 +162,23 @@ class Session:
 def judge(program: Program, language: Language, fault: str, pauses: int, got: Json, stored: Store) -> Finding | None:
     """`pauses` says how often the function has reached its fault."""
     rivals, error = program.rivals[:pauses], got.get("error")
-    before = earlier = program.store
-    for rival in rivals:
-        earlier, before = before, rival.applied_to(before)
+    earlier, before = _after(rivals[:-1], program.store), _after(rivals, program.store)
     expected = model.run(program.call, program.steps, before, language)
 
     def finding(kind: str) -> Finding:
         return Finding(kind, f"response: {got}\n  stored: {stored}\n   model: {expected}")
 
+    if got["warned"]:
+        return finding("the client has warned")
+    if fault == "race":
+        is_atomic = any(not _difference(each, got, stored) for each in _serial_outcomes(program, language))
+        return None if is_atomic else finding("the call was not one atomic step")
     if got.get("woke"):
         return finding(f"the function was not interrupted: {fault}")
     # On a busy machine, the time can be over before the function reaches its fault.
     if (pauses and fault in ERRORS) or (fault in ("block", "hang") and error == "not applied"):
-        is_right = error in ERRORS[fault] or (error == "refused" and expected.results is None)
+        # A failed release must not hide the error of its block.
+        is_right = error in ERRORS[fault] or (error in expected.errors and program.call != "release")
         return None if is_right and stored == before else finding(f"the call has survived its fault: {fault}")
     if fault == "cancel without reply" and error in ("not applied", "unknown", "cancelled"):
         is_right = stored == before or (error != "not applied" and stored == expected.store)
@@ -182,22 +186,31 @@ def judge(program: Program, language: Language, fault: str, pauses: int, got: Js
     if rivals:
         # A call that writes nothing takes effect at its reads, which may have come before the last rival.
         first = model.run(program.call, program.steps, earlier, language)
-        if first.store == earlier and not _difference(Outcome(before, first.results, first.warns), got, stored):
+        if first.store == earlier and not _difference(replace(first, store=before), got, stored):
             return None
-    if kind := _difference(expected, got, stored):
-        return finding(kind)
-    is_needless = got["warned"] and not (expected.warns or error or rivals)
-    return finding("a needless warning") if is_needless else None
+    kind = _difference(expected, got, stored)
+    return finding(kind) if kind else None
+
+
+def _after(rivals: list[Rival], store: Store) -> Store:
+    for rival in rivals:
+        store = rival.applied_to(store)
+    return store
+
+
+def _serial_outcomes(program: Program, language: Language) -> Iterator[Outcome]:
+    """One for each place of the call among its rivals."""
+    for at in range(len(program.rivals) + 1):
+        outcome = model.run(program.call, program.steps, _after(program.rivals[:at], program.store), language)
+        yield replace(outcome, store=_after(program.rivals[at:], outcome.store))
 
 
 def _difference(expected: Outcome, got: Json, stored: Store) -> str | None:
     error = got.get("error")
-    if error and (error != "refused" or expected.results is not None):
+    if error and error not in expected.errors:
         return f"an unexpected error: {error}"
     if expected.results is None and not error:
         return "the call was not refused"
     if stored != expected.store:
         return "another result is stored"
-    if got.get("results") != expected.results:
-        return "another result was returned"
-    return "a warning is missing" if expected.warns and not got["warned"] else None
+    return "another result was returned" if got.get("results") != expected.results else None

@@ -13,6 +13,12 @@ Json = dict[str, Any]
 class Refused(Exception):
     """The call fails, and writes nothing."""
 
+    def __init__(self, reason: str, error: str | None = None) -> None:
+        super().__init__(reason)
+        #: The names of the errors that it may fail with. A client may notice a loss of fields later than the model, and
+        #: so report another mistake of the function first.
+        self.errors = {error} if error else {"refused", "type error", "beside tx"}
+
 
 def view(stored: Json) -> Json:
     """What a read returns: the known fields, with their defaults."""

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use raftmap_client::typed::{Scan, Transaction};
-use raftmap_client::{Client, Code, Map, MapError, Security, outside_transaction};
+use raftmap_client::{Client, Code, Lock, Map, MapError, Security, outside_transaction};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value as Json, json};
@@ -70,6 +70,7 @@ struct Step {
     value: Option<Value>,
     if_absent: bool,
     meant: bool,
+    writes: bool,
     kind: String,
     options: Options,
 }
@@ -101,8 +102,10 @@ impl Failure {
             Self::Thrown => "thrown",
             Self::Cancelled => "cancelled",
             Self::Map(error) if error.maybe_applied() => "unknown",
-            Self::Map(MapError::Call(error)) if error.cause().code == Some(Code::INVALID) => "refused",
-            Self::Map(MapError::Call(_)) => "not applied",
+            Self::Map(MapError::Call(error)) if error.cause().code != Some(Code::INVALID) => "not applied",
+            Self::Map(error) if error.to_string().contains("outside_transaction") => "beside tx",
+            Self::Map(MapError::Call(_)) => "refused",
+            Self::Map(MapError::WrongType(_)) => "unreadable",
             Self::Map(_) => "other",
         }
     }
@@ -128,15 +131,62 @@ struct Run {
 impl Run {
     async fn call(&self) -> Result<Vec<Json>, Failure> {
         match self.program.call.as_str() {
-            "transaction" => self.client.transaction(|tx| self.in_transaction(tx)).await,
+            "transaction" => self.cancellable(self.client.transaction(|tx| self.in_transaction(tx))).await,
             "named keys" => self.maps[0].transact(["a", "b", "c"], |values| self.in_map(values)).await,
-            "lock" => {
-                let client = self.client.map(&self.program.maps[1]);
-                let lock = client.lock("lock").ttl(DAY).await.map_err(MapError::from)?;
-                lock.transaction(|tx| self.in_transaction(tx)).await
-            }
+            "direct" => self.without_closure(None).await,
+            "lock" | "release" => self.under_lock().await,
             _ => self.update().await,
         }
+    }
+
+    async fn cancellable<T>(&self, call: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        let mut cancelled = self.cancel.subscribe();
+        let cancellation = async {
+            _ = cancelled.changed().await;
+            let delay = *cancelled.borrow();
+            sleep(delay).await;
+        };
+        tokio::select! {
+            result = call => result,
+            () = cancellation => Err(Failure::Cancelled),
+        }
+    }
+
+    /// Always releases the lock, because a dropped one would warn if the suite cleared its map first.
+    async fn under_lock(&self) -> Result<Vec<Json>, Failure> {
+        let client = self.client.map(&self.program.maps[1]);
+        let lock = client.lock("lock").ttl(DAY).await.map_err(MapError::from)?;
+        let result = match self.program.call.as_str() {
+            "lock" => self.cancellable(lock.transaction(|tx| self.in_transaction(tx))).await,
+            _ => self.without_closure(Some(&lock)).await,
+        };
+        let released = lock.release().await.map_err(MapError::from);
+        let results = result?;
+        released?;
+        Ok(results)
+    }
+
+    async fn without_closure(&self, lock: Option<&Lock>) -> Result<Vec<Json>, Failure> {
+        let mut results = Vec::new();
+        for step in &self.program.steps {
+            let (objects, key) = self.locate(&step.place);
+            let mistyped: Map<String, Value> = self.client.typed(&self.program.maps[2]);
+            let map = if step.place.starts_with('2') { &mistyped } else { objects };
+            match (step.op.as_str(), lock) {
+                ("pop", _) => results.push(json!(map.remove(key).await?)),
+                ("range", _) => results.push(range(map.scan(), step).await?.0),
+                ("lose", _) => {
+                    let client = self.client.map(&self.program.maps[1]);
+                    client.delete("lock").await.map_err(MapError::from)?;
+                }
+                ("look", Some(lock)) => {
+                    let looked: Result<(), MapError> = lock.transaction(|_| async { Ok(()) }).await;
+                    results.push(json!(looked.is_ok()));
+                }
+                _ => _ = self.pause()?,
+            }
+        }
+        Ok(results)
     }
 
     async fn update(&self) -> Result<Vec<Json>, Failure> {
@@ -171,6 +221,7 @@ impl Run {
                     }
                 }
                 ("escape", _) if step.meant => drop(outside_transaction(map.get("z")).await?),
+                ("escape", _) if step.writes => map.clear().await?,
                 ("escape", _) => drop(map.get("z").await?),
                 ("get", _) => {
                     variables[step.to] = tx.get(map, key).await?;
@@ -283,7 +334,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let endpoint = std::env::args().nth(1).ok_or("usage: conformance ENDPOINT")?;
     let log = || {
         HAS_WARNED.store(true, Ordering::Relaxed);
-        std::io::sink()
+        std::io::stderr()
     };
     tracing_subscriber::fmt().with_max_level(tracing::Level::WARN).with_writer(log).init();
     let mut clients = BTreeMap::new();
@@ -300,20 +351,11 @@ async fn main() -> Result<(), Box<dyn Error>> {
             }
         };
         clients.insert(timeout, client.clone());
-        let (cancel, mut cancelled) = watch::channel(Duration::ZERO);
+        let cancel = watch::Sender::new(Duration::ZERO);
         let (maps, numbers) =
             ([0, 1].map(|at| client.typed(&program.maps[at])), client.typed(&program.maps[2]));
         let run = Run { client, program, maps, numbers, cancel, woke: AtomicBool::new(false) };
-        let cancellation = async {
-            _ = cancelled.changed().await;
-            let delay = *cancelled.borrow();
-            sleep(delay).await;
-        };
-        let mut response = tokio::select! {
-            result = run.call() => result,
-            () = cancellation => Err(Failure::Cancelled),
-        }
-        .map_or_else(
+        let mut response = run.call().await.map_or_else(
             |error| json!({ "error": error.name(), "message": error.to_string() }),
             |results| json!({ "results": results }),
         );

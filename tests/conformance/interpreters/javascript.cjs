@@ -4,10 +4,9 @@
 
 const { readSync, writeSync } = require("node:fs");
 const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
-const { compileFunction } = require("node:vm");
 
 /** @type {typeof import("../../../clients/javascript/types/index.cjs")} */
-const { Client, NotApplied, OutcomeUnknown, outsideTransaction } = require(process.argv[2]);
+const { Client, DecodeError, NotApplied, OutcomeUnknown, outsideTransaction } = require(process.argv[2]);
 
 /** @typedef {{ n: number, size: number }} Part */
 /** @typedef {{ n: number, tag: string, part: Part, items: Part[] }} Value */
@@ -16,10 +15,6 @@ const { Client, NotApplied, OutcomeUnknown, outsideTransaction } = require(proce
 const DAY_MS = 86_400_000;
 /** The map whose values are integers. */
 const NUMBERS = 2;
-
-let escapes = 0;
-/** The client warns once for each place, so each read has a new one. @param {unknown} map */
-const escape = (map) => compileFunction('return map.get("z")', ["map"], { filename: `escape-${escapes++}.js` })(map);
 
 /** An error of the program itself. */
 class Thrown extends Error {}
@@ -38,6 +33,23 @@ function receive() {
   let text = "";
   while (!text.endsWith("\n")) text += buffer.toString("utf8", 0, readSync(0, buffer) || process.exit());
   return JSON.parse(text);
+}
+
+/** A typed map has no pop of its own. @param {Transaction} tx @param {any} map @param {string} key */
+async function pop(tx, map, key) {
+  const value = await tx.get(map, key);
+  tx.delete(map, key);
+  return value;
+}
+
+/** @param {any} lock */
+async function isHeld(lock) {
+  try {
+    return await lock.transact(() => true);
+  } catch (error) {
+    if (error instanceof NotApplied) return false;
+    throw error;
+  }
 }
 
 class Run {
@@ -62,8 +74,28 @@ class Run {
       const ttlMs = Math.max(...steps.map(({ days = 0 }) => days)) * DAY_MS || undefined;
       return await this.maps[0].update("a", (value) => this.#inMap(new Map(value && [["a", value]])).get("a"), { ...options, ttlMs });
     }
+    if (call === "direct") return await this.#withoutFunction();
     const lock = await client.map(maps[1]).lock("lock", { ttlMs: 600_000 });
-    return await lock.transact((tx) => this.#inTransaction(tx), options).finally(() => lock.release());
+    try {
+      await (call === "lock" ? lock.transact((tx) => this.#inTransaction(tx), options) : this.#withoutFunction(lock));
+    } catch (error) {
+      await lock.release().catch(() => {});
+      throw error;
+    }
+    return await lock.release();
+  }
+
+  /** @param {any} [lock] */
+  async #withoutFunction(lock) {
+    const { client, program: { maps, steps } } = this;
+    for (const { op, place = "0", options: { limit, reverse, ...range } = {} } of steps) {
+      const objects = client.typed(maps[place[0]], { parse });
+      if (op === "pop") this.#returned(await client.transact((tx) => pop(tx, objects, place.slice(1))));
+      else if (op === "range") this.#returned(await objects.deleteRange(range, { limit, reverse }));
+      else if (op === "lose") await client.map(maps[1]).delete("lock");
+      else if (op === "look") this.#returned(await isHeld(lock));
+      else await this.#pause();
+    }
   }
 
   /** @param {Transaction} tx */
@@ -86,7 +118,7 @@ class Run {
       else if (op === "add") tx.add(map, key, step.number);
       else if (op === "get number") this.#returned(await tx.get(map, key));
       else if (op === "set number") tx.set(map, key, step.number);
-      else if (op === "escape") await (step.meant ? outsideTransaction(() => escape(map)) : escape(map));
+      else if (op === "escape") await (step.meant ? outsideTransaction(() => map.get("z")) : step.writes ? map.clear() : map.get("z"));
       else await this.#local(step, variables);
     }
   }
@@ -145,24 +177,26 @@ class Run {
   }
 }
 
-/** @param {unknown} error */
+/** @param {any} error */
 function nameOf(error) {
   if (error instanceof Thrown) return "thrown";
   if (error instanceof NotApplied) return "not applied";
   if (error instanceof OutcomeUnknown) return "unknown";
-  return error instanceof TypeError ? "refused" : "other";
+  if (error instanceof DecodeError) return "unreadable";
+  if (error.code === "RAFTMAP_TRANSACTION") return "beside tx";
+  return error instanceof TypeError ? "type error" : "other";
 }
 
 async function main() {
   const client = new Client(process.argv[3], { timeoutMs: 60_000, discover: false });
-  let warned;
-  process.on("warning", () => (warned = true));
+  /** @type {string[]} */
+  const warnings = [];
+  process.on("warning", ({ message }) => warnings.push(message));
   for (;;) {
     const run = new Run(client, receive());
-    warned = false;
     const response = await run.call().then(() => ({ results: run.results }), (error) => ({ error: nameOf(error), message: `${error}` }));
     await nextTurn();
-    send({ ...response, warned, woke: run.woke });
+    send({ ...response, warned: warnings.splice(0), woke: run.woke });
   }
 }
 

@@ -5,17 +5,18 @@ from __future__ import annotations
 import asyncio
 import inspect
 import json
+import logging
 import sys
 import warnings
 from collections.abc import Coroutine
 from contextlib import AsyncExitStack, nullcontext
 from copy import deepcopy
 from dataclasses import asdict, dataclass
-from types import FunctionType
+from logging.handlers import BufferingHandler
 from typing import Any
 
 import raftmap
-from raftmap import AsyncClient, Client, NotApplied, OutcomeUnknown
+from raftmap import AsyncClient, Client, DecodeError, NotApplied, OutcomeUnknown
 
 DAY = 86_400
 
@@ -43,8 +44,16 @@ ERRORS: dict[Any, str] = {
     NotApplied: "not applied",
     OutcomeUnknown: "unknown",
     asyncio.CancelledError: "cancelled",
-    (TypeError, ValueError, RuntimeError): "refused",
+    DecodeError: "unreadable",
+    TypeError: "type error",
+    (ValueError, RuntimeError): "refused",
 }
+
+
+def name_of(error: BaseException) -> str:
+    if isinstance(error, RuntimeError) and "outside_transaction" in str(error):
+        return "beside tx"
+    return next((name for kinds, name in ERRORS.items() if isinstance(error, kinds)), "other")
 
 
 async def done(result: Any) -> Any:
@@ -54,12 +63,6 @@ async def done(result: Any) -> Any:
 
 async def listed(loop: Any) -> list[Any]:
     return [each async for each in loop] if hasattr(loop, "__aiter__") else list(loop)
-
-
-async def escape(map: Any) -> None:
-    result = map.get("z")
-    if inspect.isawaitable(result):
-        await result
 
 
 def at_once(steps: Coroutine[Any, Any, None]) -> None:
@@ -92,17 +95,43 @@ class Run:
         match self.program["call"]:
             case "transaction":
                 await done(self.client.transact(in_transaction))
-            case "lock":
+            case "direct":
+                await self.without_function(None)
+            case "lock" | "release" as call:
                 async with AsyncExitStack() as stack:
                     lock = self.client.map(self.program["maps"][1]).lock("lock", ttl=600)
                     is_async = isinstance(self.client, AsyncClient)
                     await stack.enter_async_context(lock) if is_async else stack.enter_context(lock)
-                    await done(lock.transact(in_transaction))
+                    await (done(lock.transact(in_transaction)) if call == "lock" else self.without_function(lock))
             case "named keys":
                 await done(self.maps[0].transact(["a", "b", "c"], lambda values: at_once(self.steps(values))))
             case "update":
                 days = max(step.get("days", 0) for step in self.program["steps"])
                 await done(self.maps[0].update("a", in_update, ttl=days * DAY or None))
+
+    async def without_function(self, lock: Any) -> None:
+        async def nothing(tx: Any) -> None:
+            pass
+
+        for step in self.program["steps"]:
+            place = step.get("place", "0")
+            objects = self.client.typed(self.program["maps"][int(place[0])], str, Value)
+            match step["op"]:
+                case "pop":
+                    found = await done(objects.pop(place[1:], None))
+                    self.results.append(found and asdict(found))
+                case "range":
+                    self.results.append(await done(objects.delete_range(**step["options"])))
+                case "lose":
+                    await done(self.client.map(self.program["maps"][1]).delete("lock"))
+                case "look":
+                    try:
+                        await done(lock.transact(nothing if isinstance(self.client, AsyncClient) else lambda _: None))
+                        self.results.append(True)
+                    except NotApplied:
+                        self.results.append(False)
+                case "pause":
+                    await self.pause()
 
     async def steps(self, tx: Any) -> None:
         """`tx` is a transaction or a `dict`."""
@@ -135,10 +164,8 @@ class Run:
                     method = view.count if step["kind"] == "count" else view.delete_range
                     self.results.append(await done(method(**step["options"])))
                 case "escape":
-                    # The client warns once for each place, so each program gets its own.
-                    code = escape.__code__.replace(co_filename=self.program["maps"][0])
                     with raftmap.outside_transaction() if step["meant"] else nullcontext():
-                        await FunctionType(code, globals())(self.maps[0])
+                        await done(self.maps[0].clear() if step["writes"] else self.maps[0].get("z"))
                 case "has":
                     self.results.append(await view.contains(key) if hasattr(view, "contains") else key in view)
                 case "set" if value and ttl and view is not tx:
@@ -183,21 +210,23 @@ class Run:
 
 async def main(kind: str, endpoint: str) -> None:
     clients: dict[int, Any] = {}
+    log = BufferingHandler(sys.maxsize)
+    logging.getLogger().addHandler(log)
     for line in sys.stdin:
         program = json.loads(line)
         if (timeout_ms := program["timeout_ms"]) not in clients:
             connect = Client if kind == "threads" else AsyncClient
             clients[timeout_ms] = connect(endpoint, timeout=timeout_ms / 1000, discover=False)
-        with warnings.catch_warnings(record=True) as warned:
-            warnings.simplefilter("always", UserWarning)
+        with warnings.catch_warnings(record=True, action="always") as caught:
             run = Run(clients[timeout_ms], program)
             try:
                 await run.task
                 response: dict[str, Any] = {"results": run.results}
             except (Exception, asyncio.CancelledError) as error:
-                name = next((name for kinds, name in ERRORS.items() if isinstance(error, kinds)), "other")
-                response = {"error": name, "message": repr(error)}
-        print(json.dumps(response | {"warned": bool(warned), "woke": run.woke}), flush=True)
+                response = {"error": name_of(error), "message": repr(error)}
+        warned = [str(each.message) for each in caught] + [each.getMessage() for each in log.buffer]
+        log.flush()
+        print(json.dumps(response | {"warned": warned, "woke": run.woke}), flush=True)
 
 
 asyncio.run(main(*sys.argv[1:]))
