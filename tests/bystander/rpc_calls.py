@@ -102,6 +102,7 @@ _OWN: Recipes = {
     "raftmap.v1.Console/Overview": lambda a: {"history_ms": 1000},
     "raftmap.v1.Contents/Summary": _nothing,
     "raftmap.v1.Contents/ChangeEtcd": _etcd_changes,
+    "raftmap.v1.Contents/Settings": lambda a: {"users": [a.user.name]},
     "raftmap.v1.Revert/Time": _nothing,
     "raftmap.v1.Revert/SwapEtcd": lambda a: {**_etcd_changes(a), "mod_revisions": [0]},
     **_HEALTH,

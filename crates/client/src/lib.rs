@@ -85,6 +85,7 @@ mod calls;
 mod client;
 mod clock;
 pub mod cluster;
+mod cluster_settings;
 mod contended;
 mod count;
 mod entry;

@@ -134,6 +134,11 @@ impl Directory for ReplicatedUsers {
         Some(UserSource::Log)
     }
 
+    fn has_user(&self, name: &str) -> bool {
+        let records = self.node.records();
+        Accounts(&records).is_enabled() && Accounts(&records).user(name).is_ok()
+    }
+
     fn of_connection(&self, chain: Option<&[CertificateDer<'_>]>) -> Authentication {
         let chain = chain.filter(|_| self.settings.by_certificate);
         match chain.and_then(|chain| certificate::common_name(chain.first()?)) {

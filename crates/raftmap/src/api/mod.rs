@@ -455,6 +455,16 @@ pub trait ReadAndWrite: Send + Sync + 'static {
         async { Err(Failure::not_applied(Code::Unsupported, "this server has no versioned map")) }
     }
 
+    /// `Contents/Settings`, without the users.
+    #[doc(hidden)]
+    fn settings(
+        &self,
+        _request: v1::SettingsRequest,
+        _call: Call,
+    ) -> impl Future<Output = Result<v1::SettingsResponse, Failure>> + Send {
+        async { Err(Failure::not_applied(Code::Unsupported, "this server has no settings")) }
+    }
+
     /// `Revert/SwapEtcd`.
     #[doc(hidden)]
     fn swap_etcd(

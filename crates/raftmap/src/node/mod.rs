@@ -29,6 +29,7 @@ mod read_rows;
 mod reads;
 mod records;
 mod redis_servers;
+mod redis_settings;
 mod rejoining;
 mod repairs;
 mod requests;

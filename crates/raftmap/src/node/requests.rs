@@ -174,6 +174,14 @@ impl ReadAndWrite for Node {
         self.change_versioned(request, call).await
     }
 
+    async fn settings(
+        &self,
+        request: v1::SettingsRequest,
+        call: Call,
+    ) -> Result<v1::SettingsResponse, Failure> {
+        self.redis_settings(request, call).await
+    }
+
     async fn swap_etcd(&self, request: v1::SwapEtcdRequest, call: Call) -> Result<bool, Failure> {
         self.swap_versioned(request, call).await
     }

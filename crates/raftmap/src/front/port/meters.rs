@@ -44,6 +44,7 @@ pub(crate) enum Kind {
     Decode,
     Summary,
     ChangeEtcd,
+    Settings,
     Time,
     SwapEtcd,
     Count,
@@ -86,13 +87,14 @@ impl Kind {
             | Self::ImportEtcd
             | Self::Commit
             | Self::ChangeEtcd
+            | Self::Settings
             | Self::SwapEtcd
             | Self::MultiCommit
             | Self::Redis => false,
         }
     }
 
-    const ALL: [Self; 33] = [
+    const ALL: [Self; 34] = [
         Self::Get,
         Self::Put,
         Self::Delete,
@@ -120,6 +122,7 @@ impl Kind {
         Self::Decode,
         Self::Summary,
         Self::ChangeEtcd,
+        Self::Settings,
         Self::Time,
         Self::SwapEtcd,
         Self::Count,
@@ -157,6 +160,7 @@ impl Kind {
             Self::Decode => "Decode",
             Self::Summary => "Summary",
             Self::ChangeEtcd => "ChangeEtcd",
+            Self::Settings => "Settings",
             Self::Time => "Time",
             Self::SwapEtcd => "SwapEtcd",
             Self::Count => "Count",

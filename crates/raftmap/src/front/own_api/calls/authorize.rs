@@ -33,6 +33,8 @@ use crate::users::Rights;
 const NEW_CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
 const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
+const REDIS_DATABASES: usize = 16;
+
 /// A node that is only accessible with the rights of a caller.
 pub(crate) struct ProtectedNode<N> {
     node: Arc<N>,
@@ -227,6 +229,29 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
     ) -> Result<v1::ChangeEtcdResponse, Failure> {
         self.caller_rights.rights.in_etcd().check_drop()?;
         self.node.change_etcd(request, call).await
+    }
+
+    /// A change requires the same rights as `CONFIG SET` at the Redis port.
+    pub(crate) async fn settings(
+        &self,
+        mut request: v1::SettingsRequest,
+        call: Call,
+    ) -> Result<v1::SettingsResponse, Failure> {
+        let CallerRights { caller, rights } = self.caller_rights;
+        let default_map = rights.in_map(&MapName::default());
+        if request.redis_events.is_some() || request.redis_maxmemory.is_some() {
+            default_map.check_drop()?;
+            for map in (1..REDIS_DATABASES).flat_map(|database| MapName::new(&format!("redis-{database}"))) {
+                rights.in_map(&map).check_drop()?;
+            }
+        }
+        let mut missing_users = std::mem::take(&mut request.users);
+        if !missing_users.is_empty() {
+            default_map.check_drop().or_else(|_| rights.in_etcd().check_drop())?;
+        }
+        let settings = self.node.settings(request, call).await?;
+        missing_users.retain(|name| !caller.knows_user(name));
+        Ok(v1::SettingsResponse { has_users_file: caller.has_users_file(), missing_users, ..settings })
     }
 
     pub(crate) async fn swap_etcd(&self, request: v1::SwapEtcdRequest, call: Call) -> Result<bool, Failure> {

@@ -140,6 +140,13 @@ impl Counted for v1::ChangeEtcdResponse {
     }
 }
 
+impl Counted for v1::SettingsResponse {
+    fn counted_bytes(&self) -> usize {
+        let names = self.missing_users.iter().map(|name| ITEM_BYTES + name.len());
+        ITEM_BYTES + self.request_id.len() + names.sum::<usize>()
+    }
+}
+
 impl Counted for v1::TimeResponse {
     fn counted_bytes(&self) -> usize {
         ITEM_BYTES + self.request_id.len()

@@ -41,6 +41,22 @@ impl<N: ReadAndWrite> v1::Contents for Service<N> {
         };
         self.0.unary(Kind::ChangeEtcd, &ctx, request.request_id, arrival, pin!(call)).await
     }
+
+    async fn settings(
+        &self,
+        ctx: RequestContext,
+        request: ServiceRequest<'_, v1::SettingsRequest>,
+    ) -> ServiceResult<v1::SettingsResponse> {
+        let arrival = &self.0.arrival(&ctx, request.request_id);
+        let message = request.to_owned_message();
+        let call = async {
+            let call = convert::call(message.request_id.clone(), arrival)?;
+            let request_id = call.request_id.clone();
+            let response = self.0.node.authorize(caller_rights(&ctx)).settings(message, call).await?;
+            Ok(v1::SettingsResponse { request_id, ..response })
+        };
+        self.0.unary(Kind::Settings, &ctx, request.request_id, arrival, pin!(call)).await
+    }
 }
 
 #[allow(refining_impl_trait, reason = "the responses are plain messages")]

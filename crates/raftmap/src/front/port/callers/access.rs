@@ -198,6 +198,11 @@ impl Caller {
         self.0.directory.source() == Some(UserSource::File)
     }
 
+    /// Whether the server has a user with this name.
+    pub(crate) fn knows_user(&self, name: &str) -> bool {
+        self.0.directory.has_user(name)
+    }
+
     /// Marks the certificate of the connection as no longer trusted. Its running streams then fail.
     pub(crate) fn distrust(&self) {
         self.0.connection.distrusted.store(true, Ordering::Relaxed);

@@ -37,6 +37,10 @@ impl Directory for Admission {
         matches!(self, Self::Users { .. }).then_some(UserSource::File)
     }
 
+    fn has_user(&self, name: &str) -> bool {
+        matches!(self, Self::Users { users, .. } if users.borrow().rights_of(name).is_some())
+    }
+
     fn of_connection(&self, chain: Option<&[CertificateDer<'_>]>) -> Authentication {
         let cluster = match self {
             Self::Everyone | Self::Users { cluster: None, .. } => return Authentication::Anonymous,

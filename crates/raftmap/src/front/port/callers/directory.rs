@@ -53,6 +53,11 @@ pub trait Directory: Debug + Send + Sync + 'static {
     /// `None`: there are no users, so tokens mean nothing.
     fn source(&self) -> Option<UserSource>;
 
+    /// Whether a user with this name exists, and its rights are in force.
+    fn has_user(&self, _name: &str) -> bool {
+        false
+    }
+
     /// The caller of a connection with this verified chain of certificates.
     fn of_connection(&self, chain: Option<&[CertificateDer<'_>]>) -> Authentication;
 
