@@ -33,17 +33,13 @@ const HASH_BYTES: u64 = 32;
 pub(crate) async fn save(
     call: &Arc<Call>,
 ) -> Result<impl Stream<Item = Result<SnapshotResponse, Error>> + use<>, Error> {
-    // As in etcd: after the loss of the majority, this is the way to a new cluster.
-    let is_local = !call.shared.is_ready();
-    let maps = call.shared.node.read_maps(call.shared.read_options(is_local), call.node_call()).await;
+    // Unlike in etcd, the read needs a leader. A member that lags or is cut off would return old keys.
+    let maps = call.shared.node.read_maps(call.shared.read_options(false), call.node_call()).await;
     call.check_admin()?;
-    if is_local {
-        if !call.shared.node.has_replayed_log().await? {
-            let reason = "this member has no leader, and a snapshot would lack writes from before its restart: start \
-                          the other members, or restart this one with --force-new-cluster (docs/recover.md)";
-            return Err(Error { status: Status::FailedPrecondition, ..Error::invalid(reason) });
-        }
-        tracing::warn!("there is no leader: the snapshot may lack the latest writes");
+    if maps.is_err() && call.shared.node.leader().borrow().is_none() {
+        let reason = "this member has no leader, so a snapshot could lack writes: ask another member, or if the majority \
+                      is lost, restart this one with --force-new-cluster (docs/recover.md)";
+        return Err(Error { status: Status::FailedPrecondition, ..Error::invalid(reason) });
     }
     if let Some(other) = maps?.into_iter().find(|map| *map != MapName::versioned()) {
         let reason = format!("{other} has keys, which a snapshot of etcd cannot hold: use `raftmap backup`");
@@ -57,7 +53,7 @@ pub(crate) async fn save(
     let waiter = call.shared.snapshot_waiters.subscribe();
     let turn = turn.await.map_err(busy)?;
     drop(waiter);
-    let view = call.view(is_local).await?;
+    let view = call.view(false).await?;
     let ((sender, pieces), call, runtime) = (mpsc::channel(1), Arc::clone(call), Handle::current());
     let writer = tokio::task::spawn_blocking(move || {
         let _turn = turn;

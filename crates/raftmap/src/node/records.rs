@@ -87,17 +87,6 @@ impl Node {
         self.shared.inbox.status().await.map_err(|_| self.stopped_failure(FailureOutcome::NotApplied))
     }
 
-    /// Whether this server has applied the entries that it had at its start. After a crash, it needs a leader for those
-    /// of its last seconds, which may have been acknowledged.
-    ///
-    /// # Errors
-    /// Fails if the node has stopped.
-    #[doc(hidden)]
-    pub async fn has_replayed_log(&self) -> Result<bool, Failure> {
-        let raft = self.replica_status().await?.raft;
-        Ok(raft.applied >= self.shared.last_at_start.min(raft.last.index))
-    }
-
     /// The addresses of a server, if they are known.
     #[doc(hidden)]
     pub fn addresses_of(&self, id: NodeId) -> Option<ServerAddresses> {

@@ -244,7 +244,7 @@ fn a_restored_cluster_rejects_old_members_and_those_of_another_snapshot() {
 
 #[test]
 #[ignore = "needs etcd"]
-fn the_last_member_gives_a_snapshot_for_a_new_cluster() {
+fn the_last_member_gives_a_snapshot_only_as_a_new_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = cluster_for_failover::<2>(folder.path());
     start_all(&mut members);
@@ -253,6 +253,10 @@ fn the_last_member_gives_a_snapshot_for_a_new_cluster() {
     let [last, other] = &mut members;
     other.stop();
     wait_until("it has no leader", || last.get("/readyz").unwrap().0 == 503);
+    last.refuses("", "maintenance/snapshot", &json!({}), "--force-new-cluster");
+    last.stop();
+    last.flags += " --force-new-cluster";
+    last.start();
     save(last, "last.db", &[]);
     last.stop();
     last.flags = format!("--initial-cluster {}={}", last.name, last.peer_url());
