@@ -28,12 +28,26 @@ Exit codes:
   4    no such key (get, revert), the key was not as expected (cas, extend, revert), or it was locked (lock)
   5    the server stopped (serve): its disk failed, an internal error occurred, or it was removed from the cluster
   6    damaged data directory (check, recover) or backup (check, restore, revert)
-  7    some data was left out, and the rest was written (import --strict, export --target)
+  7    something was left out, and the rest was written (import, export, restore, recover)
   130  interrupted";
 
 /// The end of a command's `--help`: the exit codes, then the examples. These come last so that they stay on the screen.
 pub(crate) fn codes_and(examples: &str) -> String {
     format!("{TABLE}\n\n{examples}")
+}
+
+/// Ends a command that moves data. It succeeds only if nothing is `missing`: no key, expiry, later write, user or setting.
+pub(crate) fn unless_missing(
+    command: &str,
+    missing: impl IntoIterator<Item = String>,
+) -> Result<(), Failure> {
+    let lines: String = missing.into_iter().map(|sentence| format!("\n- {sentence}")).collect();
+    if lines.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::Incomplete(format!(
+        "the {command} is incomplete:{lines}\nEverything else was written. Keep the source until you have what is missing."
+    )))
 }
 
 /// Why a command failed.
@@ -64,7 +78,7 @@ pub(crate) enum Failure {
     /// The data or the backup is damaged.
     #[error("{0}")]
     Damaged(String),
-    /// An import or export has left out some data, and written the rest.
+    /// A command that moves data has left something out, and written the rest.
     #[error("{0}")]
     Incomplete(String),
     #[error("interrupted")]

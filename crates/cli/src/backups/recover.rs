@@ -32,6 +32,7 @@ Examples:
 ///
 /// With --out, this writes all data of one directory to a backup file, including its last log entries, which may never have been
 /// committed. Then it fences the directory: no server can start on it. Create a new cluster from the file with `raftmap restore`.
+/// The exit code is 7 if the file lacks damaged keys or log entries.
 ///
 /// If a majority of the servers can still be started, start them instead.
 #[derive(Args)]
@@ -98,12 +99,11 @@ impl Recover {
         if !self.yes {
             confirm_fence(&survivor, out)?;
         }
-        let options = restore_options(&survivor);
+        let (options, entries) = (restore_options(&survivor), missing_entries(&survivor));
         let bar = progress_bar(0, "written");
         let (summary, lost) =
             survivor.write_backup_of_the_rest(file, |bytes| bar.inc(bytes)).map_err(failure)?;
         bar.finish_and_clear();
-        lost.iter().try_for_each(|sentence| report(false, &format!("warning: {sentence}")))?;
         report(is_file, &summary_text(out, &summary, began.elapsed().as_secs_f64(), self.json))?;
         if !self.json {
             report(
@@ -115,8 +115,15 @@ impl Recover {
                 ),
             )?;
         }
-        Ok(())
+        exit::unless_missing("backup", entries.into_iter().chain(lost))
     }
+}
+
+/// A sentence about the writes that a directory has had, and that cannot be saved.
+pub(super) fn missing_entries(survivor: &Survivor) -> Option<String> {
+    survivor.lacks_entries.then(|| {
+        format!("writes after {} may be missing: {}", position(survivor.reaches), survivor.wrong.join("; "))
+    })
 }
 
 pub(crate) fn failure(error: RecoverError) -> Failure {

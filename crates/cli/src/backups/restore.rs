@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use clap::Args;
 use raftmap::backup::{
-    BackupSummary, GenerationError, OutFile, RestoreError, RestorePlan, generation_of, restore_from,
+    BackupSummary, GenerationError, OutFile, RestoreError, RestorePlan, Restored, generation_of, restore_from,
 };
 use raftmap::startup::{parse_id, parse_member};
 use raftmap::stopped::Survivor;
@@ -37,6 +37,8 @@ Examples:
 /// sessions continue. New revisions are higher than all that the old cluster has returned. Restore the same file with the same options on
 /// all servers of the new cluster: servers with different backups reject each other. If the file is damaged, nothing is created. If the
 /// command is interrupted, run it again. To bring back keys in a running cluster, use `raftmap revert`.
+///
+/// The exit code is 7 if the new directory lacks damaged keys or log entries of a copy, or the users of `raftmap etcd`.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Restore {
@@ -86,10 +88,10 @@ impl Restore {
         let count = output::counted(members.len() as u64, "member");
         // The disk that has room for the data has room for a copy of the backup, too.
         let near = data.ancestors().find(|folder| folder.is_dir()).unwrap_or(Path::new("."));
-        let file = if file.is_dir() {
+        let (file, mut missing) = if file.is_dir() {
             back_up_directory(&file, near)?
         } else {
-            BackupFile::open(&file)?.rereadable(near)?
+            (BackupFile::open(&file)?.rereadable(near)?, Vec::new())
         };
         let next = next_steps(&data, &cluster, &members, as_etcd);
         let plan = RestorePlan { cluster: cluster.clone(), node: id, members };
@@ -111,7 +113,15 @@ impl Restore {
             restored => restored,
         };
         bar.finish_and_clear();
-        let (identity, summary) = restored.map_err(|error| failure(&file, error))?;
+        let Restored { identity, summary, has_etcd_users } =
+            restored.map_err(|error| failure(&file, error))?;
+        if has_etcd_users && !as_etcd {
+            missing.push(format!(
+                "the backup has users of `raftmap etcd`, which `raftmap serve` ignores: define them in a users file \
+                 (docs/access.md), or delete {} and restore again with --as-etcd",
+                data.display()
+            ));
+        }
         if let Some(member) = directory.parent().filter(|_| as_etcd) {
             raftmap_etcd::program::mark_as_used(member)
                 .map_err(|error| Failure::io("write", member, &error))?;
@@ -128,7 +138,7 @@ impl Restore {
             );
         }
         if as_json {
-            return output::json(&json!({
+            output::json(&json!({
                 "data": data,
                 "cluster": cluster.as_str(),
                 "server": id.0,
@@ -137,7 +147,8 @@ impl Restore {
                 "keys": keys,
                 "xxh3": format!("{digest:032x}"),
                 "founding": format!("{:032x}", identity.founding_hash()),
-            }));
+            }))?;
+            return exit::unless_missing("restore", missing);
         }
         let dir = data.display();
         output::line(&format!("{dir}: server {id} of cluster {cluster}, {count}"))?;
@@ -151,21 +162,26 @@ impl Restore {
             "checksum of the initial members and the backup: {:032x} (must be the same on all servers)",
             identity.founding_hash()
         ))?;
-        output::line(&next)
+        output::line(&next)?;
+        exit::unless_missing("restore", missing)
     }
 }
 
-/// Writes a nameless backup of a data directory into `folder`. The directory stays as it is.
-fn back_up_directory(named: &Path, folder: &Path) -> Result<BackupFile, Failure> {
+/// Writes a nameless backup of a data directory into `folder`. The directory stays as it is. Also returns a sentence
+/// about each loss.
+fn back_up_directory(named: &Path, folder: &Path) -> Result<(BackupFile, Vec<String>), Failure> {
     let scratch = tempfile::Builder::new().prefix("raftmap-restore-").tempdir_in(folder);
     let scratch = scratch.map_err(|error| Failure::io("create a folder in", folder, &error))?;
     let mut copy = Survivor::look(&check::data_directory(named), scratch.path()).map_err(check::failure)?;
     let path = scratch.path().join("backup");
     let lost = copy.write_copy(OutFile::create(&path, false)?).map_err(recover::failure)?;
-    copy.wrong.iter().chain(&lost).for_each(|sentence| note!("warning: {sentence}"));
+    let entries = recover::missing_entries(&copy);
+    if entries.is_none() {
+        copy.wrong.iter().for_each(|sentence| note!("warning: {sentence}"));
+    }
     let mut file = BackupFile::open(&path)?;
     named.clone_into(&mut file.path);
-    Ok(file)
+    Ok((file, entries.into_iter().chain(lost).collect()))
 }
 
 fn next_steps(data: &Path, cluster: &ClusterName, members: &[ServerAddresses], as_etcd: bool) -> String {

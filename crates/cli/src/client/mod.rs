@@ -10,4 +10,5 @@ pub(crate) mod etcd;
 pub(crate) mod explain;
 pub(crate) mod features;
 pub(crate) mod map_notes;
+pub(crate) mod redis_settings;
 pub(crate) mod request;

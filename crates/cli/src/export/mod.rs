@@ -11,6 +11,7 @@ use clap::{Args, ValueEnum};
 use data_encoding::BASE64;
 use raftmap::text::{Utf16, strip_bom};
 use raftmap_client::{Client, Entry};
+use raftmap_proto::v1::ChangeEtcdRequest;
 use raftmap_redis::dump::is_timer_of_key;
 use raftmap_state::MapName;
 use raftmap_state::internal::is_timer;
@@ -48,6 +49,9 @@ Examples:
 ///
 /// All entries are from one revision. Standard error names the other maps that have keys. `raftmap backup` saves all maps.
 ///
+/// The exit code is 7 if the file lacks leases or expiry times, and with --for-redis and --for-etcd also later writes, users or settings.
+/// Standard error then lists them.
+///
 /// JSON lines have `key` or `key_base64`, `value` or `value_base64`, and `expires_at_ms` (Unix time) if the entry expires. Revisions are
 /// not exported; use `raftmap backup` to keep them. Tab-separated lines cannot contain expiry times, line breaks, or tabs in keys; CSV
 /// cannot contain binary data without --base64. If an entry has that, the export starts again with JSON lines, or exits with code 2 if
@@ -65,11 +69,10 @@ Examples:
 ///
 /// --for-redis writes the file that Redis and Valkey load at their start, with all 16 databases, or with the one of --map. It has the oldest
 /// format that holds the data, and the summary names the servers that load it. The keys are first copied to temporary files (in $TMPDIR).
-/// An operator gets all databases at one revision; other users get one database after the other.
+/// An operator gets all databases at one revision; other users get one database after the other. Stop the writers first.
 ///
 /// --for-etcd writes the file that `etcdctl snapshot save` would. Keys keep their revisions, versions and leases; earlier values, users and
-/// roles are not exported. The keys are first copied to a temporary file (in $TMPDIR). Stop the writers first: standard error says if
-/// changes are missing.
+/// roles are not exported. The keys are first copied to a temporary file (in $TMPDIR). Stop the writers first.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Export {
@@ -129,12 +132,17 @@ const ATTEMPTS_MAX: u32 = 5;
 /// A larger value is in base64 in JSON lines. Escapes can make text six times as long, and imports limit lines.
 const TEXT_BYTES_MAX: usize = crate::io::text::LINE_BYTES_MAX / 8;
 
+/// For how many keys one request looks up the leases.
+const LEASE_LOOKUPS_MAX: usize = 128;
+
 /// What was exported.
 #[derive(Default)]
 struct Written {
     revision: u64,
     keys: u64,
     bytes: u64,
+    /// Whether keys of the map `etcd` have leases, or may have.
+    lacks_leases: bool,
 }
 
 /// What the format cannot represent.
@@ -189,7 +197,8 @@ impl Export {
         let range = self.range.range(self.encoding)?;
         let marks = if self.unmarked || format != OutputFormat::Csv { Marks::Never } else { Marks::NotYet };
         let mut lines = Lines { format, encoding: self.encoding, has_expiry: false, marks };
-        let began = Instant::now();
+        let (began, map) = (Instant::now(), self.connect.map()?);
+        let is_of_etcd = MapName::new(&map).is_ok_and(|map| map.is_versioned());
         let mut sink = Sink::create(self.out.as_deref(), self.force)?;
         let (written, maps) = self.connect.block_on_while_printing(async {
             let client = self.connect.client().await?.pinned();
@@ -199,7 +208,7 @@ impl Export {
             }
             let mut attempt = 1;
             loop {
-                match export_range(&client, &range, lines, &mut sink).await {
+                match export_range(&client, &range, is_of_etcd, lines, &mut sink).await {
                     Ok(written) => return Ok((written, map_notes::maps_with_keys(&client).await)),
                     Err(Stop::Failed(failure)) => return Err(failure),
                     Err(Stop::Unsupported(Unsupported::Expiry)) if sink.restart()? => {
@@ -237,20 +246,16 @@ impl Export {
         }
         let is_file = sink.is_file();
         sink.finish()?;
-        let map = self.connect.map()?;
         let others =
             maps.as_ref().map(|maps| maps.iter().filter(|name| **name != map).cloned().collect::<Vec<_>>());
         let empty = maps.and_then(|maps| map_notes::of_empty(&map, &maps)).filter(|_| written.keys == 0);
         if let Some(note) = empty.or_else(|| self.left_out(&map, others.as_deref())) {
             note!("raftmap: {note}");
         }
-        if MapName::new(&map).is_ok_and(|map| map.is_versioned()) && written.keys > 0 {
-            note!(
-                "raftmap: the export has no leases: once imported, keys that have one never expire. --for-etcd keeps \
-                 leases and revisions."
-            );
-        }
-        self.report(&written, (&map, others), began.elapsed().as_secs_f64(), is_file)
+        self.report(&written, (&map, others), began.elapsed().as_secs_f64(), is_file)?;
+        let leases = "the file has no leases: once imported, keys that have one never expire. --for-etcd keeps leases and \
+                      revisions";
+        exit::unless_missing("export", written.lacks_leases.then(|| leases.to_owned()))
     }
 
     fn run_for_redis(&self) -> Result<(), Failure> {
@@ -284,7 +289,7 @@ impl Export {
         seconds: f64,
         is_file: bool,
     ) -> Result<(), Failure> {
-        let Written { revision, keys, bytes } = written;
+        let Written { revision, keys, bytes, .. } = written;
         let text = if self.json {
             let summary = json!({
                 "file": self.out,
@@ -310,6 +315,7 @@ impl Export {
 async fn export_range(
     client: &Client,
     range: &Range,
+    is_of_etcd: bool,
     lines: Lines,
     sink: &mut Sink,
 ) -> Result<Written, Stop> {
@@ -334,10 +340,25 @@ async fn export_range(
             written.keys += u64::from(entry.revision > 0 && !is_timer(&entry.key));
             written.bytes += line.len() as u64;
         }
+        if is_of_etcd && !written.lacks_leases {
+            written.lacks_leases = may_have_leases(client, &page.entries).await;
+        }
         bar.inc(page.entries.len() as u64);
     }
     bar.finish_and_clear();
     Ok(written)
+}
+
+/// For keys of the map `etcd`. Only a user who may write all of it can find out.
+async fn may_have_leases(client: &Client, entries: &[Entry]) -> bool {
+    for entries in entries.chunks(LEASE_LOOKUPS_MAX) {
+        let keys = entries.iter().map(|entry| entry.key.clone()).collect();
+        let found = client.change_etcd(ChangeEtcdRequest { keys, ..ChangeEtcdRequest::default() }).await;
+        if !found.is_ok_and(|found| found.key_leases.iter().all(|lease| *lease == 0)) {
+            return true;
+        }
+    }
+    false
 }
 
 /// Whether a table of this range has a cell that needs a mark.

@@ -19,6 +19,7 @@ mod numbered_lines;
 pub(crate) mod progress;
 mod redis;
 pub(crate) mod send;
+mod users;
 
 use std::fs::File;
 use std::io::{self, Seek};
@@ -28,6 +29,7 @@ use std::time::Instant;
 use clap::Args;
 use futures::stream::{FuturesUnordered, StreamExt};
 use raftmap_client::Client;
+use raftmap_redis::{DATABASES, map_of_database};
 use raftmap_state::internal::is_timer;
 use raftmap_state::{LEVEL_FIRST, MapName};
 use serde_json::json;
@@ -42,7 +44,7 @@ use self::left_out::LeftOut;
 use self::lines::{Format, Line, LineError, Lines};
 use self::progress::{ImportIdentity, Progress, ProgressError, progress_bar};
 use self::redis::redis_copy::{Databases, RedisCopy};
-use self::redis::running_redis::names_database;
+use self::redis::running_redis::{Scope, names_database};
 use self::send::batches::{Batches, bytes_of, has_large_part, write_batch};
 use self::send::in_flight::InFlight;
 use self::send::sizes::Largest;
@@ -81,7 +83,11 @@ Examples:
 /// If several lines have the same key, the last one wins. The form of all lines, and the size of their keys and values, are checked
 /// before anything is written; permissions and the elements of Redis collections are not.
 ///
-/// Keys that the map already has stay, unless the file has them, too. Standard error says if there are any.
+/// The exit code is 0 only if everything has arrived. It is 7 if keys, expiry times, later writes, users or settings were left out, or if
+/// the import cannot tell. Standard error then lists them.
+///
+/// Keys that the map already has stay, unless the file has them, too. Standard error says if there are any. An import of a Redis server or
+/// dump refuses databases that have keys, unless it has --merge, or continues an interrupted import of a file.
 ///
 /// An import that fails may have written some lines, unless the exit code is 1. Run it again to continue: afterwards the map has exactly the
 /// entries of the file, for all keys in it. FILE.progress records the progress, a hash of the file and the cluster. If the file or the
@@ -93,17 +99,17 @@ Examples:
 /// A tab-separated line has a key, a tab and a value, byte for byte, up to the line break (LF or CRLF; CR in a file without LF). Nothing is
 /// escaped, and empty rows are ignored. Spreadsheets also save tabs, but put some cells in quotes, and add titles and empty columns. Such a
 /// file is recognized, or if it can be both, rejected: then choose --format tsv or sheet. A JSON line has `key`, `key_base64` or `key_hex`, the same for `value`, and optionally `expires_at_ms` (Unix time). Entries
-/// that have expired by this machine's clock are skipped.
+/// that have expired are skipped.
 ///
-/// --from-redis first copies all keys to temporary files, in a Redis Cluster from all primaries. What changes in Redis meanwhile can be
-/// missing: stop the writers first. From a server or a dump, database 0 goes to the default map, database 1 to the map redis-1, and so on.
-/// With --map, or a database in the address, only one database is imported. The last line counts what is left out: values of modules,
-/// what exceeds the cluster's limits, and what servers that are not upgraded yet cannot store.
+/// --from-redis first copies all keys to temporary files, in a Redis Cluster from all primaries. Stop the writers first. It also carries
+/// notify-keyspace-events and maxmemory over. From a server or a dump, database 0 goes to the default map, database 1 to the map redis-1, and
+/// so on. With --map, only one database is imported: that of the address, or the first of a dump. Values of modules, functions, and what
+/// exceeds the cluster's limits are left out.
 ///
 /// --from-etcd first copies all keys to temporary files, and then writes them to the map etcd, which must be empty. Keys keep their
-/// revisions, versions and leases; earlier values, users and roles are not imported. Stop etcd's writers first: standard error says if
-/// changes are missing. With --take-over, the writers keep running: the import follows their changes, makes etcd read-only at the end, and
-/// checks that both sides agree. Then restart etcd's clients with raftmap as their endpoint.
+/// revisions, versions and leases; earlier values, users and roles are not imported. Stop etcd's writers first. With --take-over, the writers
+/// keep running: the import follows their changes, makes etcd read-only at the end, and checks that both sides agree. Then restart etcd's
+/// clients with raftmap as their endpoint.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Import {
@@ -112,7 +118,7 @@ pub(crate) struct Import {
     file: Option<PathBuf>,
 
     /// Import the keys of a Redis server instead: HOST:PORT, or redis://USER:PASSWORD@HOST:PORT/DATABASE (with TLS, rediss://); the password
-    /// can be in REDISCLI_AUTH
+    /// can be in REDISCLI_AUTH, and DATABASE only counts with --map
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["file", "format", "progress", "restart"])]
     from_redis: Option<String>,
 
@@ -129,9 +135,13 @@ pub(crate) struct Import {
     #[arg(long, requires = "from_etcd", conflicts_with_all = ["file", "from_redis"])]
     take_over: bool,
 
-    /// Exit with code 7 if data of Redis is left out
+    /// Import from Redis into databases that have keys: replace those with the same name, and keep all others
     #[arg(long, conflicts_with = "from_etcd")]
-    strict: bool,
+    merge: bool,
+
+    /// No effect: every import exits with code 7 if something is left out
+    #[arg(long = "strict")]
+    _strict: bool,
 
     /// Format of the file [default: by its content; tsv if that could be anything]
     #[arg(long, value_name = "FORMAT")]
@@ -207,14 +217,17 @@ impl Import {
             let message = "only etcd clients and --from-etcd write to the map etcd: choose another --map";
             return Err(Failure::Usage(format!("{message}\nNothing was written.")));
         }
-        let mut existing = ExistingKeys::of_map(self.connect.map()?);
+        let (chosen, scope) = self.selection()?;
+        let mut existing = ExistingKeys::of_file(self.connect.map()?);
         let new_copy = || {
-            let databases = if self.connect.map()?.is_empty() { Databases::All } else { Databases::First };
-            if databases == Databases::All && !self.from_redis.as_deref().is_some_and(names_database) {
-                existing = ExistingKeys::of_databases();
-            }
+            let databases = if chosen.is_some() { Databases::First } else { Databases::All };
+            existing = ExistingKeys::of_redis(chosen, self.merge);
             self.connect.block_on(async {
                 let client = self.connect.bulk_client().await?.pinned();
+                // Copying a server can take long, and is never continued.
+                if self.from_redis.is_some() {
+                    existing.look(&client).await?;
+                }
                 Ok(RedisCopy::new(
                     Features::of(&client).await?,
                     Limits::of(&client.map("")).await?,
@@ -222,44 +235,69 @@ impl Import {
                 ))
             })
         };
-        let (sources, left_out) = match &self.from_redis {
-            Some(address) => Source::of_redis(address, new_copy)?,
+        let ((sources, mut left_out), remainder) = match &self.from_redis {
+            Some(address) => {
+                Source::of_redis(address, scope, new_copy).map(|(all, rest)| (all, Some(rest)))?
+            }
             None => {
                 let typing = Typing {
                     values: self.typed,
                     integer_keys: self.integer_keys,
                     tuple_keys: self.tuple_keys,
                 };
-                Source::open(self.path(), self.format, self.empty_values, typing, new_copy)?
+                (Source::open(self.path(), self.format, self.empty_values, typing, new_copy)?, None)
             }
         };
-        let (began, mut counts) = (Instant::now(), Counts::default());
-        if sources.is_empty() {
-            self.connect.block_on(async {
-                existing.look(&self.connect.client().await?).await;
-                Ok(())
-            })?;
-        }
-        for source in sources {
-            let is_partly_written = counts.done > 0;
-            let imported = self.import(source, &mut existing, &mut counts);
-            imported.map_err(|failure| if is_partly_written { failure.after_a_write() } else { failure })?;
+        let began = Instant::now();
+        let counts = self.import_all(sources, &mut existing)?;
+        if let Some(remainder) = remainder {
+            remainder.finish(&self.connect, &mut left_out).map_err(Failure::after_a_write)?;
         }
         if counts.lines == 0 {
             note!("raftmap: {} has no entries", self.path().display());
         }
         let reported = self.report(&counts, &left_out, &existing, began.elapsed().as_secs_f64());
-        if self.strict && left_out.is_incomplete() {
-            return Err(Failure::Incomplete(format!(
-                "the import is incomplete{}\nEverything else was written. Keep the source until you have moved what is missing.",
-                left_out.omissions()
-            )));
-        }
+        exit::unless_missing("import", left_out.sentences())?;
         reported.map_err(Failure::after_a_write)
     }
 
-    /// Writes the lines of one source, and adds to `total`.
-    fn import(&self, source: Source, existing: &mut ExistingKeys, total: &mut Counts) -> Result<(), Failure> {
+    /// The map that gets a single database of Redis, if the user has chosen one, and what to read from a server.
+    fn selection(&self) -> Result<(Option<String>, Scope), Failure> {
+        let map = self.connect.map()?;
+        let has_database = self.from_redis.as_deref().is_some_and(names_database);
+        let is_chosen = !map.is_empty() || (has_database && self.connect.names_map());
+        let scope = Scope {
+            is_one_database: is_chosen && has_database,
+            is_for_redis_port: (0..DATABASES).any(|database| map_of_database(database) == map),
+        };
+        Ok((is_chosen.then_some(map), scope))
+    }
+
+    fn import_all(&self, sources: Vec<Source>, existing: &mut ExistingKeys) -> Result<Counts, Failure> {
+        if sources.is_empty() {
+            self.connect.block_on(async { existing.look(&self.connect.client().await?).await })?;
+        }
+        // The progress of each database stays until the end. It shows a later run that the keys are this import's own.
+        let (mut counts, mut finished) = (Counts::default(), Vec::new());
+        for source in sources {
+            let is_partly_written = counts.done > 0;
+            let imported = self.import(source, existing, &mut counts);
+            finished.extend(
+                imported
+                    .map_err(|failure| if is_partly_written { failure.after_a_write() } else { failure })?,
+            );
+        }
+        finished.into_iter().rev().try_for_each(Progress::remove).map_err(Failure::after_a_write)?;
+        Ok(counts)
+    }
+
+    /// Writes the lines of one source, and adds to `total`. Returns the record of that.
+    fn import(
+        &self,
+        source: Source,
+        existing: &mut ExistingKeys,
+        total: &mut Counts,
+    ) -> Result<Option<Progress>, Failure> {
         let (map, Source { mut file, format, database }) = (source.map(), source);
         let (mut content, mut needed) = (Hashed::new(&file), (0, 0));
         let (mut timers, mut has_large_parts, mut largest) = (Vec::new(), false, Largest::default());
@@ -279,7 +317,7 @@ impl Import {
         let content = content.digest();
         file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
 
-        let counts = block_on_all_cores(self.connect.with_explanation(async {
+        let (counts, progress) = block_on_all_cores(self.connect.with_explanation(async {
             let client = self.connect.bulk_client().await?.pinned();
             let client = map.as_ref().map_or(client.clone(), |map| client.map(map));
             let members = client.cluster_members().await.map_err(Failure::of_read)?;
@@ -290,15 +328,15 @@ impl Import {
             if largest.refusal(&client, features).await.is_some() {
                 self.check_last_lines(&client, features, &file, format, &last_lines).await?;
             }
+            // An import that continues would find its own keys.
+            if !self.has_begun(database) {
+                existing.look(&client).await?;
+            }
+            existing.stop_looking();
             let mut progress = self.progress(&ImportIdentity::new(content, format, &members), database)?;
             if let Some(progress) = &progress {
                 progress.check_map(&client).await?;
             }
-            // An import that continues would find its own keys.
-            if progress.as_ref().is_none_or(|progress| progress.through() == 0) {
-                existing.look(&client).await;
-            }
-            existing.stop_looking();
             // The times of a running Redis were computed with this machine's clock.
             let time =
                 if has_times && self.from_redis.is_none() { ClusterTime::of(&client).await? } else { None };
@@ -311,10 +349,9 @@ impl Import {
                 Ok(counts) => write_timers(&client, target, timers).await.map(|()| counts),
                 failed => failed,
             };
-            if let Some(progress) = progress {
-                save_progress(progress, &written).map_err(Failure::after_a_write)?;
-            }
-            written.map_err(|stop| self.failure(stop))
+            let progress = progress.map(|progress| save_progress(progress, &written)).transpose();
+            let progress = progress.map_err(Failure::after_a_write)?.flatten();
+            Ok((written.map_err(|stop| self.failure(stop))?, progress))
         }))?;
         if let Some(map) = map {
             note!("raftmap: wrote {} to the map {map}", counted(counts.done - counts.expired, "key"));
@@ -324,7 +361,7 @@ impl Import {
         total.skipped += counts.skipped;
         total.done += counts.done;
         total.expired += counts.expired;
-        Ok(())
+        Ok(progress)
     }
 
     /// Fails if a line is too large that no later one replaces.
@@ -347,20 +384,26 @@ impl Import {
         self.file.as_deref().unwrap_or(Path::new("the copy of Redis"))
     }
 
-    /// Opens the progress file. There is none for pipes, nor if its folder is not writable and no other file was given.
-    fn progress(&self, identity: &ImportIdentity, database: usize) -> Result<Option<Progress>, Failure> {
-        if self.progress.is_none() && !std::fs::metadata(self.path()).is_ok_and(|metadata| metadata.is_file())
-        {
-            return Ok(None);
-        }
-        let mut path = self.progress.clone().unwrap_or_else(|| {
-            let mut name = self.path().as_os_str().to_owned();
-            name.push(".progress");
-            name.into()
-        });
+    /// The file for the progress of a database. There is none for pipes and servers.
+    fn progress_path(&self, database: usize) -> Option<PathBuf> {
+        let mut path = self.progress.clone().or_else(|| {
+            self.file.as_ref().filter(|file| file.is_file()).map(|file| file.with_added_extension("progress"))
+        })?;
         if database > 0 {
             path.add_extension(database.to_string());
         }
+        Some(path)
+    }
+
+    /// Whether this run continues an earlier one. [`Progress::open`] refuses the record of another import.
+    fn has_begun(&self, database: usize) -> bool {
+        let record = self.progress_path(database).and_then(|path| path.metadata().ok());
+        !self.restart && record.is_some_and(|record| record.len() > 0)
+    }
+
+    /// Opens the progress file. There is none if its folder is not writable and no other file was given.
+    fn progress(&self, identity: &ImportIdentity, database: usize) -> Result<Option<Progress>, Failure> {
+        let Some(path) = self.progress_path(database) else { return Ok(None) };
         match Progress::open(&path, identity, self.restart) {
             Err(ProgressError::Io("open", path, error))
                 if self.progress.is_none() && is_not_writable(&error) =>
@@ -516,14 +559,17 @@ async fn write_timers(
 }
 
 /// Saves the progress after an import, or removes it if a later run cannot continue from it.
-fn save_progress(mut progress: Progress, written: &Result<Counts, Stop>) -> Result<(), Failure> {
+fn save_progress(
+    mut progress: Progress,
+    written: &Result<Counts, Stop>,
+) -> Result<Option<Progress>, Failure> {
     match written {
-        // The progress is useless after a success, and for a file that has changed or must be corrected.
-        Ok(_) | Err(Stop::Changed(_) | Stop::Failed(Failure::Usage(_))) => progress.remove(),
-        Err(Stop::Failed(_)) => {
+        // The progress is useless for a file that has changed or must be corrected.
+        Err(Stop::Changed(_) | Stop::Failed(Failure::Usage(_))) => progress.remove().map(|()| None),
+        Ok(_) | Err(Stop::Failed(_)) => {
             // If this fails, the previous mark applies, and the next run skips fewer lines.
             let _failed = progress.write();
-            Ok(())
+            Ok(Some(progress))
         }
     }
 }

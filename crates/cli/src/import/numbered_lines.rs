@@ -1,5 +1,6 @@
 //! Writes converted entries as JSON lines.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
 
@@ -12,11 +13,13 @@ pub(super) struct NumberedLines<W> {
     number: u64,
     pub(super) has_keys: bool,
     pub(super) has_values: bool,
+    /// A sentence about each thing that the source has, and the entries lack.
+    pub(super) missing: BTreeSet<&'static str>,
 }
 
 impl<W: Write> NumberedLines<W> {
     pub(super) fn new(output: W) -> Self {
-        Self { output, number: 1, has_keys: false, has_values: false }
+        Self { output, number: 1, has_keys: false, has_values: false, missing: BTreeSet::new() }
     }
 
     /// Writes an entry at line `number`, or at the next line if that is higher.

@@ -11,12 +11,20 @@ const LAYERS_MAX: usize = 3;
 /// The longest window that `zstd --long` writes. It takes memory only as far as the content fills it.
 const ZSTD_WINDOW_LOG_MAX: u32 = if usize::BITS > 32 { 31 } else { 30 };
 
+/// Valkey 9.2 puts this before a dump that it has compressed with zstd.
+const ZSTD_OF_VALKEY: &[u8; 7] = b"VCS\x01\x02\0\x01";
+
 /// What needs another program first: signatures with their offsets, and what to do.
-const UNREADABLE: [(usize, &[u8], &str); 10] = [
+const UNREADABLE: [(usize, &[u8], &str); 11] = [
     (0, b"\xfd7zXZ\0", "compressed with xz: pass the output of `xzcat` as -"),
     (0, b"\x5d\0\0", "compressed with lzma: pass the output of `xzcat` as -"),
     (4, b"1AY&SY", "compressed with bzip2: pass the output of `bzcat` as -"),
     (0, b"\x04\x22\x4d\x18", "compressed with lz4: pass the output of `lz4cat` as -"),
+    (
+        0,
+        b"VCS\x01\x01\0\x01",
+        "compressed by Valkey with lz4: pass the output of `tail -c +8 FILE | lz4cat` as -",
+    ),
     (0, b"PK\x03\x04", "a ZIP file: unpack it first"),
     (0, b"7z\xbc\xaf\x27\x1c", "a 7-Zip archive: unpack it first"),
     (257, b"ustar", "a tar archive: unpack it first"),
@@ -41,6 +49,10 @@ impl Unpacked {
             layer = match layer.head[..] {
                 _ if needs_dictionary(&layer.head) => break,
                 [0x1f, 0x8b, ..] => Self::peek(MultiGzDecoder::new(layer.content), true)?,
+                _ if layer.head.starts_with(ZSTD_OF_VALKEY) => {
+                    layer.content.read_exact(&mut [0; ZSTD_OF_VALKEY.len()])?;
+                    Self::peek(layer.content, true)?
+                }
                 // The second is a frame that decoders skip. pzstd begins with one.
                 [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
                     let mut decoder = zstd::Decoder::new(layer.content)?;

@@ -131,11 +131,27 @@ fn changes_during_an_import_are_reported_and_keys_of_expired_leases_left_out() {
         source.put("key", "after", 0);
         source.revoke(7);
     });
-    assert!(ended.err.contains("from revision 4 to 6: these changes are missing"), "{ended:?}");
+    assert!(ended.err.contains("the changes after revision 4 are missing"), "{ended:?}");
     let expected = json!({ "keys": 3, "written": 2, "expired": 1, "leases": 0, "source_changed": true });
-    assert_fields(&ended.json(), &expected);
+    assert_fields(&ended.incomplete_json(), &expected);
     assert_eq!(server.run("get --map etcd key").text(), "before");
     assert_eq!((target.all().count, target.granted_ttl(7)), (2, 0));
+}
+
+#[test]
+fn a_deletion_during_an_import_is_missing_unless_its_lease_has_ended() {
+    let ((_source, source), (server, target)) = (server_with_etcd_port(&[]), server_with_etcd_port(&[]));
+    source.grant(7, 600);
+    for (lease, change, code) in [
+        (0, &(|| source.delete("key")) as &dyn Fn(), 7),
+        (7, &|| source.delete("key"), 7),
+        (7, &|| source.revoke(7), 0),
+    ] {
+        source.put("key", "", lease);
+        let ended = import_with_interference(&server, &source, change);
+        assert_eq!(ended.code, Some(code), "{lease}: {ended:?}");
+        target.delete_all();
+    }
 }
 
 #[test]

@@ -200,7 +200,7 @@ fn export_during_changes() -> (OneServer, Ended) {
 fn changes_during_an_export_are_reported_and_keys_of_expired_leases_left_out() {
     let (_server, ended) = export_during_changes();
     assert!(ended.err.contains("changes after revision 4 are missing"), "{ended:?}");
-    let summary = ended.json();
+    let summary = ended.incomplete_json();
     assert!(summary["keys"] == 2 && summary["expired"] == 1 && summary["changed"] == true, "{summary}");
 }
 

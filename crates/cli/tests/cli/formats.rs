@@ -15,6 +15,7 @@ fn files_of_other_programs_are_recognized() {
         ),
         ("object.json", "{\n  \"k\": \"blue\"\n}\n"),
         ("app.env", "# colors\nk=\"blue\"\n"),
+        ("app.properties", "# it's #1\nk=blue\n"),
         (
             "dump.json",
             "{\"db\":0,\"key\":\"k\",\"ttl\":-1,\"type\":\"string\",\"value\":\"blue\",\"size\":4}\n",
@@ -23,7 +24,7 @@ fn files_of_other_programs_are_recognized() {
         ("excel.txt", "k\t\"blue\"\t\r\n\t\t\r\n\"\"\"k\"\"\"\t1\t\r\n"),
         ("title.csv", "Colors,\nkey,value\nk,blue\n"),
     ] {
-        one.run("del k").text();
+        one.run("map drop --default").text();
         run(one.command(["import"]).arg(one.file(name, content))).text();
         assert_eq!(one.run("get k").text(), "blue", "{name}");
     }
@@ -57,6 +58,7 @@ fn files_that_cannot_be_imported_are_rejected_with_the_reason() {
         ("a.xlsx", &b"PK\x03\x04\x14\0\t"[..], "Excel workbook"),
         ("a.bin", b"\0\x01\t\x02\n", "is it a binary file?"),
         ("a.json", b"[\"a\", \"b\"]", "keys without values"),
+        ("a.properties", b"k=x #fff\n", "--format env"),
         ("a.tsv", b"tea\t12\tEUR\n", "line 1: a third column"),
     ] {
         let error = run(one.command(["import"]).arg(one.file(name, content))).failure(2);
@@ -150,16 +152,17 @@ fn what_an_import_does_not_keep_is_reported() {
             r#"{"header":{},"kvs":[{"key":"aw==","value":"Yg=="}],"more":true}"#.to_owned(),
             "more keys",
         ),
-        ("app.properties", "k=x #fff\n".to_owned(), "a # after a space starts a comment"),
         ("dump.json", dumped(0) + &dumped(1) + &dumped(16), "left out 1 key of database 16"),
     ] {
-        let imported = run(one.command(["import"]).arg(one.file(name, content)));
-        assert!(imported.code == Some(0) && imported.err.contains(note), "{note}: {imported:?}");
+        let error = run(one.command(["import", "--merge"]).arg(one.file(name, content))).failure(7);
+        assert!(error.contains(note), "{note}: {error}");
     }
     assert_eq!(one.run("get k").text(), "0", "database 1 did not replace the key");
     assert_eq!(one.run("get k --map redis-1").text(), "1");
     let lines = run_with(&mut one.command(["import", "-", "--format", "etcd"]), b"k\nblue\n");
-    assert!(lines.err.contains("has no leases"), "{lines:?}");
+    assert!(lines.failure(7).contains("does not show leases"));
+    let whole = br#"{"header":{},"kvs":[{"key":"aw==","value":"MQ=="}],"more":false}"#;
+    run_with(&mut one.command(["import", "-"]), whole).text();
     let twice = run(one.command(["import"]).arg(one.file("a.csv", "key,value,value\nk,1,2\n"))).failure(2);
     assert!(twice.contains("\"value\" twice"), "{twice}");
     let null = run_with(&mut one.command(["import", "-", "--format", "redis"]), b"\"k\",NULL\n").failure(2);

@@ -102,14 +102,12 @@ fn an_import_reports_once_that_etcd_leases_are_not_imported() {
     let one = OneServer::start();
     let import = |kvs: &str| {
         let file = one.file("etcd.json", format!("{{\"header\":{{}},\"kvs\":[{kvs}]}}"));
-        let ended = run(one.command(["import"]).arg(file));
-        assert_eq!(ended.code, Some(0), "{ended:?}");
-        ended.err
+        run(one.command(["import"]).arg(file))
     };
     let leased = |key: &str| format!("{{\"key\":\"{key}\",\"value\":\"MQ==\",\"lease\":7587}}");
-    let stderr = import(&format!("{},{}", leased("YQ=="), leased("Yg==")));
+    let stderr = import(&format!("{},{}", leased("YQ=="), leased("Yg=="))).failure(7);
     assert_eq!(stderr.matches("some keys have a lease in etcd").count(), 1, "{stderr}");
-    assert!(!import("{\"key\":\"Yw==\",\"value\":\"MQ==\"}").contains("lease"));
+    import("{\"key\":\"Yw==\",\"value\":\"MQ==\"}").text();
 }
 
 #[test]
@@ -333,10 +331,10 @@ fn data_of_a_running_redis_is_imported_and_omissions_are_reported() {
          RPUSH tasks 1\nRPUSH more-tasks 1\nZADD ranking 1 ann\nEVAL \"for n = 1, 1000 do redis.call('SET', 'many:' .. n, n) end\" 0\n",
     );
     let address = format!("unix://{}", redis.1.display());
-    let import = || run(&mut one.command(["import", "--from-redis", &address]));
+    let import = || run(&mut one.command(["import", "--merge", "--from-redis", &address]));
     let printed = import();
     assert!(printed.err.contains("left out 1 key whose value is too large, such as big"), "{}", printed.err);
-    assert_eq!(printed.code, Some(0));
+    assert_eq!(printed.code, Some(7));
     let text = String::from_utf8(printed.out).unwrap();
     assert!(text.starts_with("imported 1007 keys from 1007 lines"), "{text}");
     assert!(text.ends_with("; 1 key left out: 1 whose value is too large\n"), "{text}");
@@ -446,7 +444,7 @@ fn all_databases_and_large_collections_of_redis_are_imported_and_can_be_exported
     let address = format!("unix://{}", redis.1.display());
     let only_one = run(&mut one.command(["import", "--from-redis", &address, "--map", "one"]));
     assert!(only_one.err.contains("left out 4 keys of database 3"), "{only_one:?}");
-    assert_eq!(only_one.code, Some(0));
+    assert_eq!(only_one.code, Some(7));
     assert_eq!(one.run("map list").text(), "one\n");
     let text = run(&mut one.command(["import", "--from-redis", &address])).text();
     assert!(text.starts_with("imported 5 keys"), "{text}");
@@ -502,11 +500,15 @@ fn an_import_names_what_keeps_it_from_reading_all_of_redis() {
     redis.run(
         "FUNCTION LOAD \"#!lua name=tools\\nredis.register_function('one', function() return 1 end)\"\n",
     );
-    let partial = run(import("?user=app").arg("--strict").env("REDISCLI_AUTH", "secret"));
-    assert!(partial.err.contains("may not use SELECT"), "{}", partial.err);
-    assert_eq!(partial.code, Some(7));
-    let last = String::from_utf8(partial.out).unwrap();
-    assert!(last.ends_with("; libraries of functions left out: 1; other databases left out\n"), "{last}");
+    let partial = run(import("?user=app").env("REDISCLI_AUTH", "secret")).failure(7);
+    for part in ["from 1 on: this user of Redis may not use SELECT", "functions: 1", "define app with"] {
+        assert!(partial.contains(part), "{partial}");
+    }
+    redis.run("ACL SETUSER app -@dangerous\n");
+    let unknown = run(import("?user=app").arg("--merge").env("REDISCLI_AUTH", "secret")).failure(7);
+    for part in ["cannot read the settings", "cannot list the users", "cannot tell whether Redis at"] {
+        assert!(unknown.contains(part), "{unknown}");
+    }
     let error = run(import("?user=app").env("REDISCLI_AUTH", "secret\n")).failure(1);
     assert!(error.contains("ends in a line break"), "{error}");
 }

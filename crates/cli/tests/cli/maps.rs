@@ -80,7 +80,9 @@ fn an_export_names_the_maps_and_leases_that_it_leaves_out() {
     let file = one.folder.path().join("etcd.jsonl");
     let exported = run(one.command(["export", "--map", "etcd", "--json", "--out"]).arg(&file));
     assert!(exported.err.contains("has no leases") && exported.err.contains("--for-etcd"), "{exported:?}");
-    assert_eq!(exported.json()["other_maps"], serde_json::json!(["", "redis-1"]));
+    assert_eq!(exported.incomplete_json()["other_maps"], serde_json::json!(["", "redis-1"]));
+    etcd.put("/plain", "without a lease", 0);
+    one.run("export --map etcd /plain").text();
 
     let refused = run(one.command(["import", "--map", "etcd"]).arg(&file)).failure(2);
     assert!(refused.contains("--from-etcd") && refused.contains("Nothing was written"), "{refused}");

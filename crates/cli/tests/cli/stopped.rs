@@ -157,3 +157,16 @@ fn recover_saves_the_data_after_confirmation_and_disables_the_directory() {
     start(&mut new);
     assert_eq!(at(&new, "get greeting").text(), "hello");
 }
+
+#[test]
+fn a_rescue_from_a_damaged_log_is_incomplete() {
+    let (one, data) = stopped(&[], 10);
+    flip(&data.join("group-1/segment-000000000001"), 4096 + 100);
+    let mut new = new_cluster(one.folder.path());
+    assert!(restore(&data, &new, "new", &[]).failure(7).contains("may be missing"));
+    start(&mut new);
+    assert_eq!(at(&new, "get greeting").text(), "hello");
+    let file = one.folder.path().join("saved");
+    let error = run(raftmap().args(["recover", "--yes", "--out"]).arg(&file).arg(&data)).failure(7);
+    assert!(error.contains("may be missing") && file.exists(), "{error}");
+}

@@ -59,6 +59,12 @@ impl Ended {
         serde_json::from_str(&self.text()).unwrap()
     }
 
+    /// The output as JSON, of a command that must have left something out.
+    pub(crate) fn incomplete_json(self) -> serde_json::Value {
+        assert_eq!(self.code, Some(7), "{self:?}");
+        serde_json::from_slice(&self.out).unwrap()
+    }
+
     /// The error message of a command that must exit with `code`.
     #[track_caller]
     pub(crate) fn failure(self, code: i32) -> String {

@@ -145,8 +145,8 @@ async fn recover_saves_the_other_keys_of_a_single_server_that_cannot_apply_its_l
     let (_folder, file) = temp_file("rest");
     let mut recover = raftmap();
     recover.arg("recover").arg(world.data_dir(ONLY)).arg("--out").arg(&file).arg("--yes");
-    let printed = run(recover, 0).await;
-    assert_eq!(printed.matches("warning:").count(), 1, "{printed}");
+    let printed = run(recover, 7).await;
+    assert_eq!(printed.matches("is damaged").count(), 1, "{printed}");
     assert!(printed.contains("\"page:5\" is damaged, and is left out"), "{printed}");
     let new = restored(&file).await;
     let client = new.client().await.unwrap();

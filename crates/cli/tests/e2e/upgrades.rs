@@ -177,7 +177,7 @@ async fn an_import_from_redis_copies_what_released_servers_can_store() {
     let (code, out, err) = run(&target, &["import", "--json", "--from-redis", &address]);
     let left_out = if level < u32::from(LEVEL_OF_ELEMENTS) { 4 } else { 0 };
     let reasons = err.matches("upgrade all servers of the cluster first), such as").count();
-    assert_eq!((code, reasons), (Some(0), left_out), "{err}");
+    assert_eq!((code, reasons), (Some(if left_out == 0 { 0 } else { 7 }), left_out), "{err}");
     let counts: serde_json::Value = serde_json::from_slice(&out).unwrap();
     if left_out == 0 {
         return assert_eq!(

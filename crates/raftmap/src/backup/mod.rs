@@ -27,7 +27,10 @@ pub use self::parts::BackupParts;
 pub use self::reader::{BackupReader, BackupSummary, read_file};
 pub use self::restore::{RestoreError, RestorePlan, init_with_state, restore, restore_as, restore_in};
 #[doc(hidden)]
-pub use self::{reader::read_from, restore::restore_from};
+pub use self::{
+    reader::read_from,
+    restore::{Restored, restore_from},
+};
 #[doc(hidden)]
 pub use crate::out_file::{OutFile, OutFileError};
 

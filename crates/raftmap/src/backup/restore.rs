@@ -7,10 +7,11 @@ use std::error::Error;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::Path;
+use std::sync::Arc;
 
 use raftmap_log::{Identity, InitError, Log, LogOptions, RealDisk, RestoredFrom, ServerAddresses};
 use raftmap_raft::{Base, GroupId, LogIndex, LogPosition, Membership, NodeId, StateId};
-use raftmap_state::{Discarded, DiskEngine, DiskOptions, EngineError, OfNewCluster, SnapshotError};
+use raftmap_state::{Discarded, DiskEngine, DiskOptions, EngineError, OfNewCluster, Records, SnapshotError};
 
 use super::error::BackupError;
 use super::generation::{self, GenerationError, generation_of};
@@ -123,7 +124,18 @@ pub fn restore_as(
     has_etcd_trust: bool,
     read: impl FnMut(u64),
 ) -> Result<(Identity, BackupSummary), RestoreError> {
-    restore_from(|| File::open(file), data_dir, plan, generation, has_etcd_trust, read)
+    let restored = restore_from(|| File::open(file), data_dir, plan, generation, has_etcd_trust, read)?;
+    Ok((restored.identity, restored.summary))
+}
+
+/// The result of a restore.
+pub struct Restored {
+    /// That of the new server.
+    pub identity: Identity,
+    /// That of the backup.
+    pub summary: BackupSummary,
+    /// Whether the backup has etcd's authentication enabled. Only a server in place of etcd applies it.
+    pub has_etcd_users: bool,
 }
 
 /// Like [`restore_as`]. `open` returns the bytes of the backup, and is called twice.
@@ -137,7 +149,7 @@ pub fn restore_from<R: Read>(
     generation: Option<u64>,
     has_etcd_trust: bool,
     mut read: impl FnMut(u64),
-) -> Result<(Identity, BackupSummary), RestoreError> {
+) -> Result<Restored, RestoreError> {
     let identity = initial_identity(&plan.cluster, plan.node, plan.members)?;
     let identity = if has_etcd_trust { identity.with_etcd_trust() } else { identity };
     let mut file = open().map_err(BackupError::Io)?;
@@ -157,8 +169,13 @@ pub fn restore_from<R: Read>(
     let (summary, _) = read_from(start.chain(file), Discarded, &mut read)?;
     let identity = identity.restored(RestoredFrom { position, digest: summary.digest });
     let (_unfinished, file) = (Unfinished::clear(data_dir)?, open().map_err(BackupError::Io)?);
-    init_restored(data_dir, &identity, |state| make_state(file, state, &summary, position.index, &mut read))?;
-    Ok((identity, summary))
+    let mut has_etcd_users = false;
+    init_restored(data_dir, &identity, |state| {
+        let records = make_state(file, state, &summary, position.index, &mut read)?;
+        has_etcd_users = records.get(Records::USERS).is_some_and(|head| head.first() == Some(&1));
+        Ok::<_, RestoreError>(())
+    })?;
+    Ok(Restored { identity, summary, has_etcd_users })
 }
 
 /// Creates the data directory of a restored cluster, and moves the state machine in the directory `state` into it.
@@ -199,7 +216,7 @@ fn make_state(
     expected: &BackupSummary,
     begins_at: LogIndex,
     read: &mut impl FnMut(u64),
-) -> Result<(), RestoreError> {
+) -> Result<Arc<Records>, RestoreError> {
     let fresh = DiskEngine::fresh(directory, DiskOptions::default())?;
     let generations = generation_of(begins_at) - generation_of(expected.header.position.index);
     let gaps = u32::try_from(generations).expect("a generation has 22 bits");
@@ -208,6 +225,5 @@ fn make_state(
     if summary != *expected {
         return Err(RestoreError::Changed);
     }
-    drop(install.finish()?);
-    Ok(())
+    Ok(install.finish()?.reader().records())
 }

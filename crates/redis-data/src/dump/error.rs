@@ -36,6 +36,18 @@ pub enum DumpError {
         "Valkey saved the dump file during a slot migration: finish or cancel it, and save the file again"
     )]
     SlotMigration,
+    /// Later writes are in other files.
+    #[error(
+        "it is the base of an append-only file, and lacks the later writes: \
+         import the dump that BGSAVE writes, or use --from-redis"
+    )]
+    AppendOnlyBase,
+    /// Valkey has put the writes that it got while it saved the file between the keys.
+    #[error(
+        "the dump file has commands that Valkey ran while it sent the file to a replica: \
+         import the dump that BGSAVE writes, or use --from-redis"
+    )]
+    Commands,
     /// The input failed.
     #[error("cannot read the dump file: {0}")]
     Io(io::Error),

@@ -1,5 +1,6 @@
 //! The numbers and strings that records consist of.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, Read};
 use std::str::FromStr;
 
@@ -19,11 +20,17 @@ pub(super) struct Input<R> {
     pub(super) source: R,
     /// For all that is decoded, even if it is freed again.
     budget: Budget,
+    /// What was skipped besides whole keys, in the plural, and how often.
+    pub(super) skipped: BTreeMap<&'static str, u64>,
 }
 
 impl<R: BufRead> Input<R> {
     pub(super) fn new(source: R, budget: Budget) -> Self {
-        Self { source, budget }
+        Self { source, budget, skipped: BTreeMap::new() }
+    }
+
+    pub(super) fn count_skipped(&mut self, what: &'static str) {
+        *self.skipped.entry(what).or_default() += 1;
     }
 
     pub(super) fn array<const N: usize>(&mut self) -> Result<[u8; N]> {

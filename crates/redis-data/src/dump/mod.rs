@@ -24,6 +24,7 @@ mod input;
 mod packed;
 pub(crate) mod payload;
 mod reader;
+mod sets;
 mod skip;
 mod streams;
 mod target;
@@ -43,10 +44,14 @@ pub use self::{
     copied_rows::CopiedRows,
     file::{Records, frame},
     payload::seal,
+    sets::EXPIRING_MEMBERS,
+    streams::PRODUCERS,
     target::{Target, servers_for},
     writer::Written,
 };
 #[doc(hidden)]
 pub use crate::collection::saved_hash::SavedHash;
 pub use crate::collection::{StreamId, needs_large_writes, needs_queues, parse_stream_id};
+#[doc(hidden)]
+pub use crate::notification::Flags;
 pub use crate::timers::{is_timer_of_key, timer_of};

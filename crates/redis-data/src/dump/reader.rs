@@ -6,10 +6,11 @@ use bytes::Bytes;
 
 use super::budget::Budget;
 use super::error::{DumpError, Result, ensure};
+use super::hashes::{self, Templates};
 use super::input::{Input, parse};
 use super::packed::{intset, listpack, tuples, ziplist, zipmap};
 use super::value::Value;
-use super::{hashes, skip, streams};
+use super::{sets, skip, streams};
 
 /// The server that wrote a file. The two assign the numbers from 22 to 243 independently.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -61,6 +62,7 @@ pub struct Reader<R: BufRead> {
     server: Server,
     version: u16,
     database: u64,
+    templates: Templates,
     is_done: bool,
 }
 
@@ -73,7 +75,12 @@ impl<R: BufRead> Reader<R> {
             head => head?,
         };
         let (server, version) = header(&head).ok_or(DumpError::NotADump)?;
-        Ok(Self { input, server, version, database: 0, is_done: false })
+        Ok(Self { input, server, version, database: 0, templates: Templates::default(), is_done: false })
+    }
+
+    /// What was skipped so far without an [`Item`], in the plural, and how often.
+    pub fn skipped(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        self.input.skipped.iter().map(|(what, count)| (*what, *count))
     }
 
     fn item(&mut self) -> Result<Option<Item>> {
@@ -86,21 +93,22 @@ impl<R: BufRead> Reader<R> {
                 (253, _) => expires_at_ms = Some(u64::from(u32::from_le_bytes(input.array()?)) * 1000),
                 (252, _) => expires_at_ms = input.time_ms()?,
                 (251, _) => input.skip_numbers(2)?, // The size of the database.
-                (250, _) => _ = (input.string()?, input.string()?), // A property of the server.
-                (249, _) => _ = input.byte()?,      // How often the next key is used.
+                (250, _) => check_property(&input.string()?, &input.string()?)?,
+                (249, _) => _ = input.byte()?, // How often the next key is used.
                 (248, _) => input.skip_numbers(1)?, // How long the next key has been idle.
-                (247, _) => _ = skip::module(input)?,
+                (247, _) => {
+                    skip::module(input)?;
+                    input.count_skipped("records of modules, such as search indexes");
+                }
                 (245, _) => return input.string().map(|_code| Some(Item::Functions)),
                 (244, _) => input.skip_numbers(3)?, // The size of a cluster slot.
                 (243, Valkey) => return Err(DumpError::SlotMigration),
                 (KEY_METADATA, Redis) => skip::key_metadata(input)?,
+                (242, Valkey) => return Err(DumpError::Commands),
+                (242, Redis) => self.templates.add(input)?,
+                (241, Redis) => {} // The next key is never evicted.
                 (code, _) => {
-                    let decode = decoder(code, self.server).ok_or_else(|| self.unknown(code))?;
-                    let key = self.input.string()?;
-                    let value = match decode {
-                        Decoder::Read(read) => Ok(read(&mut self.input)?),
-                        Decoder::Skip(skip) => Err(skip(&mut self.input)?),
-                    };
+                    let (key, value) = self.key_and_value(code)?;
                     let expires_at_ms = expires_at_ms.take();
                     // Bugs in old servers left empty collections behind. Redis drops them too.
                     if !value.as_ref().is_ok_and(is_empty) {
@@ -111,6 +119,22 @@ impl<R: BufRead> Reader<R> {
         }
     }
 
+    /// Also reads the types that [`decoder`] lacks: a payload has no templates, and must be restored whole.
+    fn key_and_value(&mut self, code: u8) -> Result<(Bytes, Result<Value, String>)> {
+        let input = &mut self.input;
+        Ok(match (code, self.server) {
+            (30, Redis) => (input.string()?, Ok(self.templates.packed(input)?)),
+            (32, Redis) => (input.string()?, Ok(self.templates.plain(input)?)),
+            (34, Redis) => (input.string()?, Ok(sets::expiring_packed(input)?)),
+            (35, Redis) => (input.string()?, Ok(sets::expiring(input)?)),
+            _ => match decoder(code, self.server) {
+                Some(Decoder::Read(read)) => (input.string()?, Ok(read(input)?)),
+                Some(Decoder::Skip(skip)) => (input.string()?, Err(skip(input)?)),
+                None => return Err(self.unknown(code)),
+            },
+        })
+    }
+
     fn unknown(&self, code: u8) -> DumpError {
         match (code, self.server) {
             (6, _) => DumpError::OldModule,
@@ -118,6 +142,11 @@ impl<R: BufRead> Reader<R> {
             (_, Valkey) => DumpError::Unknown { code, version: format!("VALKEY{:03}", self.version) },
         }
     }
+}
+
+/// Of the properties that a server saves, only this one concerns the keys.
+fn check_property(name: &[u8], value: &[u8]) -> Result<()> {
+    if name == b"aof-base" && value == b"1" { Err(DumpError::AppendOnlyBase) } else { Ok(()) }
 }
 
 impl<R: BufRead> Iterator for Reader<R> {
@@ -182,6 +211,9 @@ pub(super) fn decoder<R: BufRead>(code: u8, server: Server) -> Option<Decoder<R>
 
         (7, _) => Skip(skip::module),
         (28, Redis) => Skip(skip::array),
+        (33, Redis) => Skip(skip::bitmap),
+        (36, Redis) => Skip(skip::gcra),
+        (23, Valkey) => Skip(skip::path_hash),
 
         _ => return None,
     })

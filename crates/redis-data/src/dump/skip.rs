@@ -29,6 +29,7 @@ fn module_data(input: &mut Input<impl BufRead>) -> Result<()> {
 
 /// Skips what modules have attached to the next key.
 pub(super) fn key_metadata(input: &mut Input<impl BufRead>) -> Result<()> {
+    input.count_skipped("values that modules have attached to keys");
     input.each(|input| {
         let _class = input.array::<4>()?;
         module_data(input)
@@ -49,4 +50,24 @@ pub(super) fn array(input: &mut Input<impl BufRead>) -> Result<String> {
         }
     }
     Ok("array".into())
+}
+
+/// Skips a compressed bitmap, which follows its length.
+pub(super) fn bitmap(input: &mut Input<impl BufRead>) -> Result<String> {
+    let (_bytes, _bits) = (input.number()?, input.string()?);
+    Ok("bitmap".into())
+}
+
+/// Skips the state of a rate limit.
+pub(super) fn gcra(input: &mut Input<impl BufRead>) -> Result<String> {
+    input.number().map(|_time| "gcra".into())
+}
+
+/// Skips Valkey's paths, each of which has fields and values.
+pub(super) fn path_hash(input: &mut Input<impl BufRead>) -> Result<String> {
+    input.each(|input| {
+        let _path = input.string()?;
+        input.each(|input| input.string().and_then(|_field| input.string()).map(drop))
+    })?;
+    Ok("pathhash".into())
 }

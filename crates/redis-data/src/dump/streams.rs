@@ -20,6 +20,9 @@ use super::packed::listpack;
 use super::value::{ConsumerValue, GroupValue, PendingValue, StreamValue};
 use crate::collection::StreamId;
 
+/// How imports name the producers whose messages a stream remembers, to ignore their retries.
+pub const PRODUCERS: &str = "idempotent producers of streams";
+
 /// Flags of an entry.
 const DELETED: u64 = 1;
 pub(super) const SAME_FIELDS: u64 = 2;
@@ -165,6 +168,7 @@ fn skip_producers(input: &mut Input<impl BufRead>) -> Result<()> {
     let (_duration, _capacity) = (input.number()?, input.number()?);
     input.each(|input| {
         let _producer = input.string()?;
+        input.count_skipped(PRODUCERS);
         input.each(|input| input.string().and_then(|_message| id(input)).map(drop))
     })?;
     let (_added, _duplicates) = (input.number()?, input.number()?);

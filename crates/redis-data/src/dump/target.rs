@@ -1,5 +1,7 @@
 //! The servers that can load what is written, and the versions of the format that they know.
 
+use super::writer::Written;
+
 /// The first version with streams. Nothing is written in an older one.
 pub(super) const VERSION_OF_STREAMS: u16 = 9;
 /// Adds the counts of added and read entries to streams.
@@ -8,6 +10,8 @@ pub(super) const VERSION_OF_COUNTS: u16 = 10;
 pub(super) const VERSION_OF_ACTIVE_TIMES: u16 = 11;
 /// Adds the expiry times of hash fields.
 pub(super) const VERSION_OF_FIELD_EXPIRY: u16 = 12;
+/// Only in files of this version do all releases since Redis 8.8 accept the sizes without a zero that 8.8.0 requires.
+pub(super) const VERSION_OF_SHORT_SIZES: u16 = 14;
 /// That of Redis 8.8.
 pub(super) const VERSION_OF_REDIS_MAX: u16 = 14;
 /// That of Valkey 9, which has its own encoding for the expiry times of fields.
@@ -30,7 +34,7 @@ pub enum Target {
 }
 
 impl Target {
-    /// The highest version that is written for it.
+    /// The highest version whose encodings are written for it.
     pub(super) fn version(self) -> u16 {
         match self {
             Self::Redis6 => VERSION_OF_STREAMS,
@@ -48,13 +52,19 @@ impl Target {
     }
 }
 
-/// The servers that load a version, for a sentence.
-pub fn servers_for(version: u16) -> &'static str {
-    match version {
+/// The servers that load what was written for the default target, for a sentence.
+pub fn servers_for(written: Written) -> String {
+    let servers = match written.version {
         ..VERSION_OF_COUNTS => "Redis 6 or later, and Valkey",
         VERSION_OF_COUNTS => "Redis 7.0 or later, and Valkey",
         VERSION_OF_ACTIVE_TIMES => "Redis 7.2 or later, and Valkey",
         VERSION_OF_FIELD_EXPIRY..VERSION_OF_VALKEY => "Redis 7.4 or later",
         VERSION_OF_VALKEY.. => "Valkey 9 or later",
+    };
+    match written.has_disputed_size {
+        true => format!(
+            "{servers}, but not Redis 8.8.0 to 8.8.4, Redis 8.10.0 to 8.10.3 or Valkey 9.1.0 to 9.1.2"
+        ),
+        false => servers.to_owned(),
     }
 }

@@ -315,3 +315,59 @@ fn recognizes_headers() {
         assert!(!is_dump(head.as_bytes()), "{head}");
     }
 }
+
+#[test]
+fn reads_the_templates_of_redis_8_10() {
+    let template = b"\xf2\x07\x02\x01a\x01b";
+    let read = |hash: &[u8]| records("REDIS0015", &[template, hash].concat());
+    let expected = [key("k", None, Ok(hash("a 1 b x", &[])))];
+    assert_eq!(read(b"\x20\x01k\x07\x011\x01x").unwrap(), expected);
+    assert_eq!(read(b"\xf1\x1e\x01k\x0e\x0e\0\0\0\x03\0\x07\x01\x01\x01\x81x\x02\xff").unwrap(), expected);
+    for (hash, reason) in [
+        (&b"\x20\x01k\x08"[..], "unknown template"),
+        (b"\x1e\x01k\x0b\x0b\0\0\0\x02\0\x07\x01\x01\x01\xff", "does not fit"),
+        (template, "twice"),
+    ] {
+        assert!(read(hash).unwrap_err().to_string().contains(reason), "{reason}");
+    }
+}
+
+#[test]
+fn names_all_that_it_skips() {
+    let set = || Some(Ok(Value::Set(words("b"))));
+    let of_type = |name: &str| Some(Err(name.to_owned()));
+    for (header, bytes, value, skipped) in [
+        ("REDIS0017", &b"\x23\x01k\x09\0\0\0\0\0\0\0\x02\x01\x01a\x00\x01b"[..], set(), "set members"),
+        (
+            "REDIS0017",
+            b"\x22\x01k\x09\0\0\0\0\0\0\0\x11\x11\0\0\0\x04\0\x81a\x02\x09\x01\x81b\x02\x00\x01\xff",
+            set(),
+            "set members",
+        ),
+        ("REDIS0017", b"\x23\x01k\x09\0\0\0\0\0\0\0\x01\x01\x01a", None, "set members"),
+        ("REDIS0017", b"\x21\x01k\x01\x03...", of_type("bitmap"), ""),
+        ("REDIS0017", b"\x24\x01k\x09", of_type("gcra"), ""),
+        ("VALKEY081", b"\x17\x01k\x01\x01p\x01\x01f\x01v", of_type("pathhash"), ""),
+        ("REDIS0009", b"\xf7\x00\x00", None, "search indexes"),
+        ("REDIS0013", b"\xf3\x01meta\x00", None, "attached to keys"),
+    ] {
+        let file = [header.as_bytes(), bytes, b"\xff"].concat();
+        let mut reader = Reader::new(&file[..]).unwrap();
+        let items: Vec<_> = reader.by_ref().map(Result::unwrap).collect();
+        assert_eq!(
+            items,
+            Vec::from_iter(value.map(|value| key("k", None, value))),
+            "{}",
+            bytes.escape_ascii()
+        );
+        let found: String = reader.skipped().map(|(what, count)| format!("{count} {what}")).collect();
+        assert!(found.contains(skipped) && found.starts_with("1 ") != skipped.is_empty(), "{found}");
+    }
+}
+
+#[test]
+fn refuses_files_that_need_commands_to_be_complete() {
+    assert!(matches!(records("REDIS0012", b"\xfa\x08aof-base\xc0\x01"), Err(DumpError::AppendOnlyBase)));
+    assert_eq!(records("REDIS0012", b"\xfa\x08aof-base\xc0\x00").unwrap(), []);
+    assert!(matches!(records("VALKEY081", b"\xf2*1\r\n"), Err(DumpError::Commands)));
+}

@@ -7,7 +7,9 @@ use bytes::Bytes;
 use connectrpc::{ConnectError, ErrorCode};
 use futures::future::try_join_all;
 use raftmap_client::with_causes;
-use raftmap_etcd_proto::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest};
+use raftmap_etcd_proto::etcdserverpb::{
+    AuthStatusRequest, AuthUserListRequest, LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest,
+};
 use raftmap_etcd_proto::mvccpb::KeyValue;
 
 use super::access::Access;
@@ -53,11 +55,21 @@ pub(crate) struct Cursor {
     /// `None` after the last page.
     pub(crate) start: Option<Bytes>,
     limit: usize,
+    /// How many keys were read with each lease. 0 stands for none.
+    keys_by_lease: BTreeMap<i64, u64>,
+}
+
+/// The users that must log in to the source.
+pub(crate) enum Users {
+    /// Empty if authentication is disabled.
+    Named(Vec<String>),
+    /// The source does not list them to this user.
+    Hidden,
 }
 
 impl Cursor {
     pub(crate) fn new(revision: i64) -> Self {
-        Self { revision, start: Some(ALL_KEYS), limit: 1 }
+        Self { revision, start: Some(ALL_KEYS), limit: 1, keys_by_lease: BTreeMap::new() }
     }
 }
 
@@ -71,6 +83,48 @@ impl<'a> Source<'a> {
 
     pub(crate) async fn revision(&mut self) -> Result<i64, ConnectError> {
         Ok(self.call(snapshot).await?.revision)
+    }
+
+    /// Whether the keys differ from those that `copied` has read. A key that has ended with its lease does not count:
+    /// its copy expires, too.
+    pub(crate) async fn has_changed(&mut self, copied: &Cursor) -> Result<bool, ConnectError> {
+        let mut current = Cursor::new(self.revision().await?);
+        if current.revision == copied.revision {
+            return Ok(false);
+        }
+        while let Some(page) = self.page(&mut current).await? {
+            if page.iter().any(|entry| entry.mod_revision > copied.revision) {
+                return Ok(true);
+            }
+        }
+        let shrunk =
+            copied.keys_by_lease.iter().filter(|(id, keys)| current.keys_by_lease.get(*id) != Some(*keys));
+        let shrunk: BTreeSet<i64> = shrunk.map(|(id, _)| *id).collect();
+        if shrunk.contains(&0) {
+            return Ok(true);
+        }
+        let alive = self.leases(&shrunk).await?;
+        Ok(shrunk.iter().any(|id| alive.contains_key(id)))
+    }
+
+    pub(crate) async fn users(&mut self) -> Result<Users, ConnectError> {
+        // Only root may ask etcd 3.5, and etcd 3.4 cannot tell.
+        let is_refusal = |error: &ConnectError| {
+            matches!(
+                error.code,
+                ErrorCode::PermissionDenied | ErrorCode::Unimplemented | ErrorCode::FailedPrecondition
+            )
+        };
+        match self.call(async |etcd| etcd.call(AuthStatusRequest {}).await).await {
+            Ok(status) if !status.enabled => return Ok(Users::Named(Vec::new())),
+            Err(error) if !is_refusal(&error) => return Err(error),
+            _ => {}
+        }
+        match self.call(async |etcd| etcd.call(AuthUserListRequest {}).await).await {
+            Ok(list) => Ok(Users::Named(list.users)),
+            Err(error) if is_temporary(&error) => Err(error),
+            Err(_) => Ok(Users::Hidden),
+        }
     }
 
     /// The next keys, in order; `None` after the last.
@@ -91,6 +145,7 @@ impl<'a> Source<'a> {
                 page => break page?,
             }
         };
+        page.kvs.iter().for_each(|entry| *cursor.keys_by_lease.entry(entry.lease).or_default() += 1);
         let bytes = page.kvs.iter().map(|entry| entry.key.len() + entry.value.len()).sum();
         cursor.limit = next_limit(page.kvs.len(), bytes);
         cursor.start =

@@ -17,8 +17,8 @@ use super::progress::progress_bar;
 use crate::backups::backup;
 use crate::client::connect::block_on;
 use crate::client::etcd::access::Access;
-use crate::client::etcd::source::{self, Cursor, Leases, Source};
-use crate::exit::Failure;
+use crate::client::etcd::source::{self, Cursor, Leases, Source, Users};
+use crate::exit::{self, Failure};
 use crate::io::output::counted;
 use crate::io::sink::Sink;
 
@@ -32,6 +32,7 @@ struct MapCopy {
     leases: Leases,
     /// Whether the map had changed when the copy was complete.
     has_changed: bool,
+    has_users: bool,
 }
 
 /// Writes the keys and leases of the etcd port at `address` as a snapshot of etcd.
@@ -39,7 +40,7 @@ pub(super) fn run(address: &str, out: &Path, force: bool, as_json: bool) -> Resu
     let access = Access::from_environment("--for-etcd", address)?;
     let began = Instant::now();
     let mut sink = Sink::create(Some(out), force)?;
-    let MapCopy { revision, mut keys, leases, has_changed } = block_on(copy(&access))?;
+    let MapCopy { revision, mut keys, leases, has_changed, has_users } = block_on(copy(&access))?;
     let expired = keys.remove_expired(&leases);
     // Clients may see later revisions of the map before they move. etcd must treat those as compacted, too.
     let etcd_revision = revision.saturating_add(REVISION_GAP);
@@ -55,12 +56,6 @@ pub(super) fn run(address: &str, out: &Path, force: bool, as_json: bool) -> Resu
     let is_file = sink.is_file();
     sink.finish()?;
 
-    if has_changed {
-        note!(
-            "raftmap: the map has changed during the export: changes after revision {revision} are missing\nUnless only \
-             leases have expired, stop the writers and run the export again before you move to etcd."
-        );
-    }
     if bytes > DEFAULT_QUOTA_BYTES / 2 {
         note!(
             "raftmap: the snapshot needs more than half of etcd's default quota: start etcd with \
@@ -93,7 +88,19 @@ pub(super) fn run(address: &str, out: &Path, force: bool, as_json: bool) -> Resu
              revision {etcd_revision}{left_out}"
         )
     };
-    backup::report(is_file, &text)
+    backup::report(is_file, &text)?;
+    let writes = has_changed.then(|| {
+        format!(
+            "the map has changed during the export, and the changes after revision {revision} are missing: stop the \
+             writers, and run the export again"
+        )
+    });
+    let users = has_users.then(|| {
+        "the file has no users, so anyone can use the restored etcd: create them there, and run `etcdctl auth enable`. From \
+         `raftmap etcd`, use `etcdctl snapshot save` instead, which keeps them"
+            .to_owned()
+    });
+    exit::unless_missing("export", writes.into_iter().chain(users))
 }
 
 async fn copy(access: &Access) -> Result<MapCopy, Failure> {
@@ -112,6 +119,8 @@ async fn copy(access: &Access) -> Result<MapCopy, Failure> {
     }
     bar.finish_and_clear();
     let leases = source.leases(&keys.leases()).await.map_err(unreadable)?;
-    let has_changed = source.revision().await.map_err(unreadable)? != snapshot.revision;
-    Ok(MapCopy { revision: snapshot.revision, keys, leases, has_changed })
+    let has_users =
+        !matches!(source.users().await.map_err(unreadable)?, Users::Named(names) if names.is_empty());
+    let has_changed = source.has_changed(&cursor).await.map_err(unreadable)?;
+    Ok(MapCopy { revision: snapshot.revision, keys, leases, has_changed, has_users })
 }

@@ -1,5 +1,6 @@
 //! `raftmap export --for-redis`.
 
+mod census;
 mod read;
 mod records;
 
@@ -9,8 +10,9 @@ use std::path::Path;
 use std::time::Instant;
 
 use clap::ValueEnum;
-use raftmap_client::Client;
-use raftmap_redis::dump::{Target, frame, servers_for};
+use raftmap_client::{Client, Code};
+use raftmap_proto::v1::{SettingsRequest, SettingsResponse};
+use raftmap_redis::dump::{Flags, Target, frame, servers_for};
 use raftmap_redis::{DATABASES, map_of_database};
 use raftmap_state::{KeyRange, MapName};
 use serde_json::json;
@@ -21,8 +23,8 @@ use crate::backups::backup::{self, ATTEMPTS_MAX, Stop};
 use crate::backups::temporary::unusable_copy;
 use crate::client::cluster_time::ClusterTime;
 use crate::client::connect::ConnectArgs;
-use crate::client::map_notes;
-use crate::exit::Failure;
+use crate::client::{map_notes, redis_settings};
+use crate::exit::{self, Failure};
 use crate::io::output::counted;
 use crate::io::sink::Sink;
 
@@ -84,6 +86,10 @@ struct Exported {
     revisions: Revisions,
     /// The maps that have keys and are no databases, unless the command line has chosen a map.
     other_maps: Vec<String>,
+    /// Whether clients have written to the databases meanwhile.
+    has_changed: bool,
+    /// Empty if the command line has chosen some keys.
+    settings: SettingsResponse,
 }
 
 impl ForRedis<'_> {
@@ -113,14 +119,7 @@ impl ForRedis<'_> {
 
         self.notes(&exported).for_each(|note| note!("raftmap: {note}"));
         backup::report(is_file, &self.summary(&exported, bytes, began.elapsed().as_secs_f64()))?;
-        if written.permanent_fields == 0 {
-            return Ok(());
-        }
-        Err(Failure::Incomplete(format!(
-            "the file lacks the expiry times of {}: once loaded, they never expire\nEverything else was written. Redis \
-             7.4 and Valkey 9.0 are the first servers that can store these times.",
-            counted(written.permanent_fields, "hash field")
-        )))
+        exit::unless_missing("export", missing(&exported))
     }
 
     /// All databases, or the chosen map: as its database, or else as database 0.
@@ -157,31 +156,22 @@ impl ForRedis<'_> {
             None => by_scans(client, selection, &mut file).await?,
         };
         let (records, counts) = file.finish()?;
-        Ok((records, Exported { counts, revisions, other_maps }))
+        let is_move = selection.maps.len() > 1 && selection.range == KeyRange::default();
+        let settings = if is_move { settings(client).await? } else { SettingsResponse::default() };
+        let later = read::census(client, selection).await?;
+        let now_ms = ClusterTime::of(client).await?.unwrap_or(time).now_ms();
+        let has_changed = counts.census.differs_from(&later, now_ms);
+        Ok((records, Exported { counts, revisions, other_maps, has_changed, settings }))
     }
 
     /// What the user must know before loading the file.
-    fn notes(&self, Exported { counts, revisions, other_maps }: &Exported) -> impl Iterator<Item = String> {
-        let (written, Revisions { first, last }) = (counts.written, *revisions);
-        let is_default = self.server.is_none();
+    fn notes(&self, Exported { counts, other_maps, .. }: &Exported) -> impl Iterator<Item = String> {
+        let (written, is_default) = (counts.written, self.server.is_none());
         let notes = [
             (!other_maps.is_empty()).then(|| {
                 format!(
                     "only the databases of Redis clients were exported. Other maps have keys, too: {}",
                     map_notes::listed(other_maps)
-                )
-            }),
-            (first != last).then(|| {
-                format!(
-                    "the databases were read one after the other, from revision {first} to {last}\nIf clients were \
-                     writing, stop them and run the export again. An operator (--as) gets all databases at one revision."
-                )
-            }),
-            (counts.receipts > 0).then(|| {
-                format!(
-                    "the file lacks the items of {} that clients had not confirmed yet\nStop the workers, wait 10 s, and \
-                     run the export again.",
-                    counted(counts.receipts, "pop")
                 )
             }),
             (is_default && written.expiring_fields > 0).then(|| {
@@ -192,8 +182,8 @@ impl ForRedis<'_> {
                 )
             }),
             (is_default && written.has_disputed_size).then(|| {
-                "a stream has a value whose size Redis 8.8 and Valkey 9.1 encode differently from older servers, so they \
-                 cannot read this file\nFor one of them, run the export with --target."
+                "a stream has a value whose size the first releases of Redis 8.8, Redis 8.10 and Valkey 9.1 encode \
+                 differently, so they cannot read this file\nFor one of them, run the export with --target."
                     .to_owned()
             }),
             (written.simplified_streams > 0).then(|| {
@@ -208,7 +198,8 @@ impl ForRedis<'_> {
     }
 
     fn summary(&self, exported: &Exported, bytes: u64, seconds: f64) -> String {
-        let Exported { counts: Counts { written, databases, receipts }, revisions, other_maps } = exported;
+        let Exported { counts: Counts { written, databases, receipts, .. }, revisions, other_maps, .. } =
+            exported;
         if self.as_json {
             let summary = json!({
                 "file": self.out.map(Path::to_string_lossy),
@@ -229,10 +220,55 @@ impl ForRedis<'_> {
         let path = self.out.map_or_else(String::new, |path| format!("{}: ", path.display()));
         let (keys, databases) = (counted(written.keys, "key"), counted(databases.len() as u64, "database"));
         let server = self.server.and_then(|server| server.to_possible_value());
-        let servers = server.as_ref().map_or(servers_for(written.version), |server| server.get_name());
+        let servers =
+            server.as_ref().map_or_else(|| servers_for(*written), |server| server.get_name().to_owned());
         format!(
             "{path}revision {}, {keys} in {databases}, {bytes} bytes, in {seconds:.2} s; for {servers}",
             revisions.last
         )
     }
+}
+
+async fn settings(client: &Client) -> Result<SettingsResponse, Failure> {
+    match client.cluster_settings(SettingsRequest::default()).await {
+        Err(error) if error.cause().code == Some(Code::UNSUPPORTED) => {
+            note!(
+                "raftmap: servers before 0.6.0 do not say whether they have users or settings, which the file cannot hold"
+            );
+            Ok(SettingsResponse::default())
+        }
+        settings => settings.map_err(Failure::of_read),
+    }
+}
+
+/// What Redis will lack once it has loaded the file.
+fn missing(Exported { counts, has_changed, settings, .. }: &Exported) -> impl Iterator<Item = String> {
+    let events = Flags(u16::try_from(settings.redis_events).unwrap_or_default());
+    let config = redis_settings::text(events, settings.redis_maxmemory);
+    let sentences = [
+        has_changed.then(|| {
+            "the databases have changed during the export, so writes are missing: stop the writers, and run the export again"
+                .to_owned()
+        }),
+        (counts.receipts > 0).then(|| {
+            format!(
+                "the file lacks the items of {} that clients had not confirmed yet: stop the workers, wait 10 s, and run \
+                 the export again",
+                counted(counts.receipts, "pop")
+            )
+        }),
+        (counts.written.permanent_fields > 0).then(|| {
+            format!(
+                "the file lacks the expiry times of {}: once loaded, they never expire. Redis 7.4 and Valkey 9.0 are the \
+                 first servers that can store these times",
+                counted(counts.written.permanent_fields, "hash field")
+            )
+        }),
+        (!config.is_empty())
+            .then(|| format!("the file has no settings: give Redis `{config}`, also in its configuration file")),
+        settings
+            .has_users_file
+            .then(|| "the file has no users: create them in Redis with ACL SETUSER".to_owned()),
+    ];
+    sentences.into_iter().flatten()
 }

@@ -9,6 +9,7 @@ use raftmap::backup::{BackupError, BackupReader};
 use raftmap_client::{Client, Code, Entry, Error};
 use raftmap_state::{KeyRange, MapName, Record, Scan};
 
+use super::census::Census;
 use super::records::RecordFile;
 use crate::backups::backup::{Stop, progress_bar};
 use crate::backups::temporary::{temporary_engine, unusable_copy};
@@ -38,13 +39,34 @@ fn interrupted(error: &Error) -> Stop {
 /// Reads one database after the other.
 pub(super) async fn by_scans(
     client: &Client,
-    Selection { maps, range }: &Selection,
+    selection: &Selection,
     file: &mut RecordFile,
+) -> Result<Revisions, Stop> {
+    scan_all(client, selection, true, |database, entry| file.add(database, entry)).await
+}
+
+/// Lists the keys that the databases have now.
+pub(super) async fn census(client: &Client, selection: &Selection) -> Result<Census, Stop> {
+    let mut census = Census::default();
+    let add = |database, entry| {
+        census.add(database, &entry);
+        Ok(())
+    };
+    scan_all(client, selection, false, add).await?;
+    Ok(census)
+}
+
+async fn scan_all(
+    client: &Client,
+    Selection { maps, range }: &Selection,
+    with_values: bool,
+    mut add: impl FnMut(usize, Entry) -> Result<(), Failure>,
 ) -> Result<Revisions, Stop> {
     let (mut with_keys, mut latest) = (None::<Revisions>, 0);
     for (database, map) in maps {
         let client = client.map(map);
-        let scan = client.scan().start(range.start.clone()).end(range.end.clone()).elements().await;
+        let scan = client.scan().start(range.start.clone()).end(range.end.clone());
+        let scan = if with_values { scan.elements() } else { scan.keys_only() }.await;
         let mut pages = match scan {
             Ok(pages) => pages,
             // A cluster of an earlier version has only the default map.
@@ -67,7 +89,7 @@ pub(super) async fn by_scans(
             latest = page.revision;
             for entry in page.entries {
                 with_keys = Some(Revisions { first: with_keys.map_or(latest, |it| it.first), last: latest });
-                file.add(*database, entry)?;
+                add(*database, entry)?;
             }
         }
     }

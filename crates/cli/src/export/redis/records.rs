@@ -10,6 +10,7 @@ use raftmap_redis::dump::{CopiedRows, Records, Target, Written, is_timer_of_key}
 use raftmap_state::internal::is_timer;
 use tempfile::SpooledTempFile;
 
+use super::census::Census;
 use crate::backups::temporary::unusable_copy;
 use crate::exit::Failure;
 use crate::export::progress::progress_bar;
@@ -41,6 +42,7 @@ pub(super) struct Counts {
     pub(super) databases: Vec<usize>,
     /// They hold items that were popped, and that the cluster would put back unless their clients confirm them.
     pub(super) receipts: u64,
+    pub(super) census: Census,
 }
 
 impl RecordFile {
@@ -52,6 +54,7 @@ impl RecordFile {
 
     /// Takes the next entry of a scan with elements. Those follow their key, and have revision 0.
     pub(super) fn add(&mut self, database: usize, entry: Entry) -> Result<(), Failure> {
+        self.counts.census.add(database, &entry);
         let Entry { key: name, value, revision, expires_at_ms } = entry;
         if revision == 0 {
             let Some(OpenKey { rows, .. }) = &mut self.open else { return Ok(()) };

@@ -22,11 +22,12 @@ use self::copy::KeyCopy;
 use self::parts::Parts;
 use self::target::Target;
 use super::progress::progress_bar;
+use super::users;
 use crate::client::connect::ConnectArgs;
 use crate::client::etcd::access::Access;
-use crate::client::etcd::source::{self, Cursor, Leases, Snapshot, Source};
+use crate::client::etcd::source::{self, Cursor, Leases, Snapshot, Source, Users};
 use crate::client::features;
-use crate::exit::Failure;
+use crate::exit::{self, Failure};
 use crate::io::output::{self, counted};
 
 /// The result of an import.
@@ -56,28 +57,34 @@ pub(super) fn run(
     connect.block_on(async {
         let client = connect.cluster_client().await?.pinned();
         features::check_versions(&client).await?;
-        if takes_over {
-            return take_over::run(&access, &client, as_json).await;
-        }
         let (mut source, snapshot) = Source::open(&access).await.map_err(unreadable)?;
-        let copy = copy_keys(&mut source, snapshot, unreadable).await?;
+        let users = missing_users(&client, source.users().await.map_err(unreadable)?).await;
+        if takes_over {
+            take_over::run(&access, &client, as_json).await?;
+            return exit::unless_missing("take-over", users);
+        }
+        let mut cursor = Cursor::new(snapshot.revision);
+        let copy = copy_keys(&mut source, &mut cursor, snapshot, unreadable).await?;
         let leases = source.leases(&copy.leases).await.map_err(unreadable)?;
         let imported = write(&client, snapshot, copy, &leases).await?;
-        let has_changed = has_changed(&mut source, &access, snapshot.revision).await;
+        let has_changed = source.has_changed(&cursor).await;
         let seconds = began.elapsed().as_secs_f64();
-        report(&imported, snapshot, has_changed, seconds, as_json).map_err(Failure::after_a_write)
+        let reported = report(&imported, snapshot, has_changed.as_ref().ok().copied(), seconds, as_json);
+        let writes = missing_writes(has_changed, &access, snapshot.revision);
+        exit::unless_missing("import", writes.into_iter().chain(users))?;
+        reported.map_err(Failure::after_a_write)
     })
 }
 
 async fn copy_keys(
     source: &mut Source<'_>,
+    cursor: &mut Cursor,
     snapshot: Snapshot,
     unreadable: impl Fn(ConnectError) -> Failure,
 ) -> Result<KeyCopy, Failure> {
     let mut copy = KeyCopy::new().map_err(temporary_file_failed)?;
     let bar = progress_bar(snapshot.keys, 0);
-    let mut cursor = Cursor::new(snapshot.revision);
-    while let Some(page) = source.page(&mut cursor).await.map_err(&unreadable)? {
+    while let Some(page) = source.page(cursor).await.map_err(&unreadable)? {
         bar.inc(page.len() as u64);
         page.into_iter().try_for_each(|entry| copy.add(entry)).map_err(temporary_file_failed)?;
     }
@@ -106,22 +113,30 @@ async fn write(
     Ok(Imported { revision: target.revision, written, expired: parts.expired, leases: leases.len() as u64 })
 }
 
-/// Whether the source has changed since the revision `copied`; `None` if that is unknown. Warns unless it has not.
-async fn has_changed(source: &mut Source<'_>, access: &Access, copied: i64) -> Option<bool> {
-    let current = source.revision().await;
-    match &current {
-        Ok(current) if *current == copied => {}
-        Ok(current) => note!(
-            "raftmap: etcd has changed during the import, from revision {copied} to {current}: these changes are \
-             missing\nUnless only leases have expired, stop etcd's writers first, empty the map with `etcdctl del \"\" \
-             --prefix` on raftmap's etcd port, and run the import again."
-        ),
-        Err(error) => note!(
-            "raftmap: changes after revision {copied} are missing, if there are any; the check for them failed: {}",
-            source::explain(access, error)
+fn missing_writes(has_changed: Result<bool, ConnectError>, access: &Access, copied: i64) -> Option<String> {
+    match has_changed {
+        Ok(false) => None,
+        Ok(true) => Some(format!(
+            "etcd has changed during the import, and the changes after revision {copied} are missing: empty the map with \
+             `etcdctl del \"\" --prefix` on raftmap's etcd port, and run the import again with --take-over, or with etcd's \
+             writers stopped"
+        )),
+        Err(error) => Some(format!(
+            "changes after revision {copied} are missing, if there are any; the check for them failed: {}",
+            source::explain(access, &error)
+        )),
+    }
+}
+
+async fn missing_users(client: &Client, users: Users) -> Option<String> {
+    match users {
+        Users::Named(names) => users::missing(client, names).await,
+        Users::Hidden => Some(
+            "etcd has users, which are not imported, and which it lists only to root: define them with their permissions in \
+             the cluster (docs/access.md)"
+                .to_owned(),
         ),
     }
-    current.ok().map(|current| current != copied)
 }
 
 fn report(

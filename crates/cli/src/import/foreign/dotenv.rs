@@ -37,6 +37,24 @@ fn assignment(line: &str) -> Option<(&str, &str)> {
     (!name.is_empty() && is_valid && name.chars().all(is_name)).then_some((name, value))
 }
 
+/// Fails unless a `.properties` file has the same values for Java as a `.env` file would.
+pub(crate) fn check_properties(mut input: impl BufRead) -> Result<(), ForeignError> {
+    let mut number = 0;
+    while let Some(line) = read_line(&mut input)? {
+        number += 1;
+        let line = String::from_utf8_lossy(&line);
+        let Some((_, value)) = assignment(&line) else { continue };
+        let value = value.trim();
+        if value.starts_with(['"', '\'', '`', '#']) || value.contains('\\') || without_comment(value) != value
+        {
+            let reason = "quotes, backslashes and # mean something else in a .env file: convert the file to JSON, or use \
+                          --format env to read it as one";
+            return Err(ForeignError::Line(number, reason.to_owned()));
+        }
+    }
+    Ok(())
+}
+
 pub(super) fn convert(
     mut input: impl BufRead,
     output: &mut NumberedLines<impl Write>,

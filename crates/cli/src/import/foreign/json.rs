@@ -57,16 +57,16 @@ pub(super) fn of_etcd(
     input: impl BufRead,
     output: &mut NumberedLines<impl Write>,
 ) -> Result<(), ForeignError> {
-    let mut is_noted = false;
+    let mut has_leases = false;
     of_array(input, output, |mut entry| {
-        if entry.get("lease").is_some_and(|lease| lease != 0) && !std::mem::replace(&mut is_noted, true) {
-            note!(
-                "raftmap: some keys have a lease in etcd, whose end is not in its output: here they do not expire; --from-etcd keeps leases"
-            );
-        }
+        has_leases |= entry.get("lease").is_some_and(|lease| lease != 0);
         let mut take = |name| entry.remove(name).unwrap_or_else(|| "".into());
         Ok(json!({ "key_base64": take("key"), "value_base64": take("value") }))
-    })
+    })?;
+    output.missing.extend(has_leases.then_some(
+        "some keys have a lease in etcd, whose end is not in its output: here they do not expire; --from-etcd keeps leases",
+    ));
+    Ok(())
 }
 
 /// Converts the output of `consul kv export`, or of Consul's HTTP API, whose names begin with a capital letter.
@@ -78,20 +78,17 @@ pub(super) fn of_consul(
     of_array(input, output, |entry| {
         let mut entry: Map<_, _> =
             entry.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
-        if entry.get("session").is_some_and(|id| id.as_str().is_some_and(|id| !id.is_empty()))
-            && !std::mem::replace(&mut has_session, true)
-        {
-            note!(
-                "raftmap: some keys are held by a session in Consul: here they are ordinary keys, and do not expire"
-            );
-        }
-        if entry.get("flags").is_some_and(|flags| flags != 0) && !std::mem::replace(&mut has_flags, true) {
-            note!("raftmap: some keys have flags in Consul, which are not imported");
-        }
+        has_session |= entry.get("session").is_some_and(|id| id.as_str().is_some_and(|id| !id.is_empty()));
+        has_flags |= entry.get("flags").is_some_and(|flags| flags != 0);
         let key = entry.remove("key").ok_or("an entry has no key")?;
         let value = entry.remove("value").filter(|value| !value.is_null()).unwrap_or_else(|| "".into());
         Ok(json!({ "key": key, "value_base64": value }))
-    })
+    })?;
+    output.missing.extend(has_session.then_some(
+        "some keys are held by a session in Consul: here they are ordinary keys, and do not expire",
+    ));
+    output.missing.extend(has_flags.then_some("some keys have flags in Consul, which are not imported"));
+    Ok(())
 }
 
 /// Converts entries in JSON that are not on one line each: an array, or objects with line breaks.
@@ -113,16 +110,16 @@ pub(super) fn of_entries(
 fn of_array(
     input: impl BufRead,
     output: &mut NumberedLines<impl Write>,
-    convert: impl FnMut(Map<String, Value>) -> Result<Value, &'static str>,
+    mut convert: impl FnMut(Map<String, Value>) -> Result<Value, &'static str>,
 ) -> Result<(), ForeignError> {
     let mut document = serde_json::Deserializer::from_reader(input);
-    Entries { output, convert }.deserialize(&mut document)?;
+    Entries { output, convert: &mut convert }.deserialize(&mut document)?;
     Ok(document.end()?)
 }
 
 struct Entries<'a, W, F> {
     output: &'a mut NumberedLines<W>,
-    convert: F,
+    convert: &'a mut F,
 }
 
 impl<'de, W: Write, F> DeserializeSeed<'de> for Entries<'_, W, F>
@@ -146,7 +143,7 @@ where
         f.write_str("an array of entries")
     }
 
-    fn visit_seq<A: SeqAccess<'de>>(mut self, mut entries: A) -> Result<(), A::Error> {
+    fn visit_seq<A: SeqAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
         while let Some(entry) = entries.next_element::<Map<String, Value>>()? {
             let entry = (self.convert)(entry).map_err(A::Error::custom)?;
             self.output.write(0, &entry).map_err(A::Error::custom)?;
@@ -155,16 +152,18 @@ where
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
-        let mut rest = Some(self);
+        let Self { output, convert } = self;
         while let Some(name) = fields.next_key::<String>()? {
-            match rest.take_if(|_| name == "kvs") {
-                Some(entries) => fields.next_value_seed(entries)?,
-                None if name == "more" => {
+            match &name[..] {
+                "kvs" => fields.next_value_seed(Entries { output: &mut *output, convert: &mut *convert })?,
+                "more" => {
                     if fields.next_value::<Value>()? == true {
-                        note!("raftmap: etcd has more keys than this output: get them without --limit");
+                        output
+                            .missing
+                            .insert("etcd has more keys than this output: get them without --limit");
                     }
                 }
-                None => drop(fields.next_value::<IgnoredAny>()?),
+                _ => drop(fields.next_value::<IgnoredAny>()?),
             }
         }
         Ok(())

@@ -16,6 +16,7 @@ use raftmap::text;
 use self::csv::Table;
 use self::error::ForeignError;
 use super::input_format::InputFormat;
+use super::left_out::LeftOut;
 use super::numbered_lines::{NumberedLines, entry};
 use crate::io::text::read_line;
 
@@ -32,7 +33,11 @@ pub(super) struct Conversion<'a> {
 
 impl Conversion<'_> {
     /// Converts the entries of `input` to JSON lines. Dumps of Redis have their own functions.
-    pub(super) fn run(&self, mut input: impl BufRead, output: &mut impl Write) -> Result<(), ForeignError> {
+    pub(super) fn run(
+        &self,
+        mut input: impl BufRead,
+        output: &mut impl Write,
+    ) -> Result<LeftOut, ForeignError> {
         let start = input.fill_buf()?;
         let mark = start.len() - text::strip_bom(start).len();
         input.consume(mark);
@@ -57,7 +62,9 @@ impl Conversion<'_> {
         if output.has_keys && !output.has_values && !is_own && !self.allows_empty_values {
             return Err(ForeignError::NoValues);
         }
-        Ok(())
+        let mut left_out = LeftOut::default();
+        output.missing.into_iter().for_each(|sentence| left_out.describe(sentence));
+        Ok(left_out)
     }
 }
 
@@ -66,8 +73,9 @@ fn of_etcd_lines(
     mut input: impl BufRead,
     output: &mut NumberedLines<impl Write>,
 ) -> Result<(), ForeignError> {
-    note!(
-        "raftmap: this output of etcd has no leases: keys that have one do not expire here; --from-etcd keeps leases"
+    output.missing.insert(
+        "this output of etcd does not show leases, so keys that have one do not expire here: use `etcdctl get -w json`, \
+         or --from-etcd",
     );
     let mut number = 1;
     while let Some(key) = read_line(&mut input)? {

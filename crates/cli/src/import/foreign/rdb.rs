@@ -60,7 +60,7 @@ pub(crate) fn check(mut input: impl BufRead) -> Result<(), ForeignError> {
         _ => return refused("the dump of Redis is damaged or incomplete: its checksum is wrong"),
     };
     if (0..tail.len()).any(|start| is_dump(&tail[start..])) {
-        return refused("it has several dumps of Redis: import them one by one");
+        return refused("it has several dumps of Redis: import them one by one, with --merge");
     }
     if tail.windows(3).any(|part| part == b"\r\n$") {
         return refused(
@@ -75,9 +75,10 @@ fn unreadable(error: DumpError) -> ForeignError {
 }
 
 pub(crate) fn convert(input: impl BufRead, copy: &mut RedisCopy) -> Result<(), ForeignError> {
-    for item in Reader::new(input).map_err(unreadable)? {
+    let mut reader = Reader::new(input).map_err(unreadable)?;
+    for item in &mut reader {
         match item.map_err(unreadable)? {
-            Item::Functions => copy.left_out.libraries += 1,
+            Item::Functions => copy.left_out.count("libraries of functions", 1),
             Item::Key { database, key, .. } if !copy.accepts(database, &key) => {}
             Item::Key { key, value: Err(kind), .. } => copy.left_out.add(&format!("of type {kind}"), &key),
             Item::Key { database, key, expires_at_ms, value: Ok(value) } => {
@@ -85,5 +86,6 @@ pub(crate) fn convert(input: impl BufRead, copy: &mut RedisCopy) -> Result<(), F
             }
         }
     }
+    reader.skipped().for_each(|(what, count)| copy.left_out.count(what, count));
     Ok(())
 }

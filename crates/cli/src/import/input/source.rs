@@ -19,14 +19,14 @@ use super::typed::Typing;
 use crate::exit::Failure;
 use crate::import::foreign::csv::Table;
 use crate::import::foreign::error::ForeignError;
-use crate::import::foreign::{Conversion, rdb, redis};
+use crate::import::foreign::{Conversion, dotenv, rdb, redis};
 use crate::import::input_format::InputFormat;
 use crate::import::left_out::LeftOut;
 use crate::import::lines::Format;
 use crate::import::numbered_lines::temporary;
 use crate::import::progress::progress_bar;
 use crate::import::redis::redis_copy::{Databases, RedisCopy};
-use crate::import::redis::running_redis::{self, ReadError};
+use crate::import::redis::running_redis::{self, ReadError, Remainder, Scope};
 use crate::io::packing::Unpacked;
 
 /// How much of a file is read to detect its format.
@@ -40,7 +40,7 @@ pub(crate) struct Source {
     pub(crate) database: usize,
 }
 
-/// All sources of an import, and the keys that are missing in them because the map cannot store them.
+/// All sources of an import, and what is missing in them.
 pub(crate) type Sources = (Vec<Source>, LeftOut);
 
 impl Source {
@@ -82,10 +82,8 @@ impl Source {
             && format.is_none()
             && path.extension().is_some_and(|it| it == "properties")
         {
-            note!(
-                "raftmap: reading {} as a .env file: quotes are removed, backslashes stay, and a # after a space starts a comment",
-                path.display()
-            );
+            dotenv::check_properties(BufReader::new(&file)).map_err(|error| refused(&error, ','))?;
+            file.rewind().map_err(failed)?;
         }
         if input == InputFormat::Tsv && format.is_none() {
             input = tabs::meaning(&head, BufReader::new(&file)).map_err(|error| refused(&error, ','))?;
@@ -106,17 +104,17 @@ impl Source {
             _ => false,
         };
         let invalid = |error: ForeignError| refused(&error, if error.has_line() { ',' } else { ':' });
-        let typed = |mut source: Self| {
+        let typed = |mut source: Self, left_out| {
             if typing != Typing::default() {
                 let mut converted = BufWriter::new(temporary().map_err(failed)?);
                 typing.convert(&source.file, source.format, &mut converted).map_err(invalid)?;
                 source = Self::of_copy(converted, 0).map_err(failed)?;
             }
-            Ok((vec![source], LeftOut::default()))
+            Ok((vec![source], left_out))
         };
         if is_native {
             let format = if input == InputFormat::Tsv { Format::Tsv } else { Format::Jsonl };
-            return typed(Self { file, format, database: 0 });
+            return typed(Self { file, format, database: 0 }, LeftOut::default());
         }
         if matches!(input, InputFormat::Rdb | InputFormat::RedisDump) {
             if typing != Typing::default() {
@@ -134,10 +132,10 @@ impl Source {
             return converted.map_err(invalid).and_then(|()| Self::of_databases(copy).map_err(failed));
         }
         let mut converted = BufWriter::new(temporary().map_err(failed)?);
-        Conversion { format: input, head: &head, allows_empty_values, keeps_types }
+        let left_out = Conversion { format: input, head: &head, allows_empty_values, keeps_types }
             .run(BufReader::new(&file), &mut converted)
             .map_err(invalid)?;
-        typed(Self::of_copy(converted, 0).map_err(failed)?)
+        typed(Self::of_copy(converted, 0).map_err(failed)?, left_out)
     }
 
     /// The lines that were copied from another store.
@@ -150,7 +148,6 @@ impl Source {
     pub(crate) fn of_databases(
         RedisCopy { databases, files, left_out, .. }: RedisCopy,
     ) -> io::Result<Sources> {
-        left_out.lines().for_each(|line| note!("raftmap: {line}"));
         let number =
             |database| usize::try_from(database).ok().filter(|_| databases == Databases::All).unwrap_or(0);
         let sources =
@@ -158,27 +155,31 @@ impl Source {
         Ok((sources.collect::<io::Result<_>>()?, left_out))
     }
 
-    /// Copies the keys of a running Redis server. If the address names a database, copies only that one.
+    /// Copies the keys of a running Redis server.
     pub(crate) fn of_redis(
         address: &str,
+        scope: Scope,
         new_copy: impl FnOnce() -> Result<RedisCopy, Failure>,
-    ) -> Result<Sources, Failure> {
+    ) -> Result<(Sources, Remainder), Failure> {
         // The address may contain a password, so the message does not repeat it.
         let unusable =
             |error| Failure::Usage(format!("--from-redis is not the address of a Redis server: {error}"));
-        let info = running_redis::address_of(address).map_err(unusable)?;
+        let mut info = running_redis::address_of(address).map_err(unusable)?;
+        if !scope.is_one_database {
+            let settings = info.redis_settings().clone().set_db(0);
+            info = info.set_redis_settings(settings);
+        }
         let unreadable = |error: ReadError| {
             Failure::Failed(format!("cannot read Redis at {}: {error}\nNothing was written.", info.addr()))
         };
         let redis = running_redis::connect(info.clone()).map_err(unreadable)?;
         let (mut copy, bar) = (new_copy()?, progress_bar(0, 0));
-        if copy.databases == Databases::First || running_redis::names_database(address) {
+        if copy.databases == Databases::First {
             copy.databases = Databases::Only(0);
         }
-        let copied =
-            running_redis::copy(redis, &info, running_redis::names_database(address), &mut copy, &bar);
+        let copied = running_redis::copy(redis, &info, scope, &mut copy, &bar);
         bar.finish_and_clear();
-        copied.and_then(|()| Ok(Self::of_databases(copy)?)).map_err(unreadable)
+        copied.and_then(|remainder| Ok((Self::of_databases(copy)?, remainder))).map_err(unreadable)
     }
 }
 

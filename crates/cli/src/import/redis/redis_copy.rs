@@ -59,7 +59,6 @@ impl RedisCopy {
         }
         let why = match self.databases {
             Databases::Only(only) if only != database => {
-                self.left_out.unselected += 1;
                 format!("of database {database} (only without --map are all imported)")
             }
             Databases::All if database >= DATABASES as u64 => format!("of database {database}"),

@@ -26,6 +26,14 @@ pub(super) fn command(key: &[u8], kind: &str, value_bytes_max: usize) -> Option<
     Some(command)
 }
 
+/// The number of idempotent producers in the reply to [`command`] for a stream.
+pub(super) fn producers(reply: &redis::Value) -> u64 {
+    let is_count =
+        |name: &redis::Value| matches!(name, redis::Value::BulkString(name) if name == b"pids-tracked");
+    let count = reply.as_map_iter().and_then(|mut fields| fields.find(|(name, _)| is_count(name)));
+    count.and_then(|(_, count)| redis::from_redis_value_ref(count).ok()).unwrap_or(0)
+}
+
 /// Parses the reply to [`command`]. Fields of a hash have no expiry times yet.
 pub(super) fn parse(reply: redis::Value, kind: &str) -> Parsed<Value> {
     Ok(match kind {

@@ -1,15 +1,22 @@
 //! Copies the keys of a running Redis server to JSON lines.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use indicatif::ProgressBar;
 use raftmap_client::look_up_within;
-use raftmap_redis::dump::Value as RedisValue;
+use raftmap_redis::dump::{EXPIRING_MEMBERS, PRODUCERS, Value as RedisValue};
 use redis::{Connection, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisError, RedisResult, Value};
 
+use super::later_writes::Mark;
 use super::redis_copy::RedisCopy;
 use super::redis_values;
+use super::settings::Settings;
+use crate::client::connect::ConnectArgs;
+use crate::exit::Failure;
+use crate::import::left_out::LeftOut;
 use crate::io::text::has_line_end;
 
 /// The environment variable that `redis-cli` uses.
@@ -23,8 +30,12 @@ const BATCH_KEYS: usize = 64;
 const DATABASES_MAX: u64 = 1024;
 /// The number of slots of a Redis Cluster.
 const SLOTS: u32 = 16_384;
-/// How many fields to ask for their expiry times at once.
+/// How many fields or members to ask for their expiry times at once.
 const BATCH_FIELDS: usize = 1000;
+
+/// In place of the time that a key or an element has left: it does not expire, or it has expired or was deleted.
+const NO_EXPIRY: i64 = -1;
+const GONE: i64 = -2;
 
 /// Why not all keys could be read.
 #[derive(Debug, thiserror::Error)]
@@ -86,25 +97,84 @@ pub(crate) fn connect(address: ConnectionInfo) -> Result<Connection, ReadError> 
     Ok(redis)
 }
 
-/// Copies the keys of a server; in a Redis Cluster, those of all primaries. With `is_alone`, it only looks at the database
-/// of the address.
+/// What to copy.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope {
+    /// Whether to look only at the database of the address.
+    pub(crate) is_one_database: bool,
+    /// Whether the keys are for Redis clients, which also rely on settings, users and functions.
+    pub(crate) is_for_redis_port: bool,
+}
+
+/// What remains to be done once the keys are written.
+#[derive(Default)]
+pub(crate) struct Remainder {
+    settings: Settings,
+    marks: Vec<Mark>,
+}
+
+impl Remainder {
+    /// Carries the settings over, and looks for later writes.
+    pub(crate) fn finish(self, connect: &ConnectArgs, left_out: &mut LeftOut) -> Result<(), Failure> {
+        connect.block_on(async {
+            self.settings.carry_over(&connect.client().await?, left_out).await;
+            Ok(())
+        })?;
+        self.marks.iter().filter_map(Mark::missing).for_each(|sentence| left_out.describe(sentence));
+        Ok(())
+    }
+}
+
+/// Copies the keys of a server; in a Redis Cluster, those of all primaries.
 pub(crate) fn copy(
     mut redis: Connection,
     address: &ConnectionInfo,
-    is_alone: bool,
+    scope: Scope,
     copy: &mut RedisCopy,
     bar: &ProgressBar,
-) -> Result<(), ReadError> {
+) -> Result<Remainder, ReadError> {
+    let mut remainder = Remainder::default();
+    let mut copy_server = |mut redis: Connection, address: &ConnectionInfo| {
+        if scope.is_for_redis_port {
+            remainder.settings.read(&mut redis, &mut copy.left_out);
+            look_for_extensions(&mut redis, &mut copy.left_out);
+        }
+        remainder.marks.push(Mark::of(&mut redis, address));
+        RunningRedis::new(redis, copy, bar).copy_databases(if scope.is_one_database {
+            1
+        } else {
+            DATABASES_MAX
+        })
+    };
     let Some(primaries) = primaries(&mut redis, address)? else {
-        return RunningRedis::new(redis, copy, bar).copy_databases(if is_alone { 1 } else { DATABASES_MAX });
+        copy_server(redis, address)?;
+        return Ok(remainder);
     };
     for primary in &primaries {
         let info = address.clone().set_addr(primary.clone());
-        let copied =
-            connect(info).and_then(|redis| RunningRedis::new(redis, copy, bar).copy_databases(DATABASES_MAX));
+        let copied = connect(info.clone()).and_then(|redis| copy_server(redis, &info));
         copied.map_err(|error| ReadError::OfPrimary(primary.to_string(), Box::new(error)))?;
     }
-    (self::primaries(&mut redis, address)? == Some(primaries)).then_some(()).ok_or(ReadError::Unstable)
+    (self::primaries(&mut redis, address)? == Some(primaries)).then_some(remainder).ok_or(ReadError::Unstable)
+}
+
+/// Records what a server stores outside of keys.
+fn look_for_extensions(redis: &mut Connection, left_out: &mut LeftOut) {
+    for (command, what) in
+        [(&["FUNCTION", "LIST"][..], "libraries of functions"), (&["FT._LIST"], "search indexes")]
+    {
+        match redis::Cmd::new().arg(command).query::<Vec<Value>>(redis) {
+            Ok(all) if all.is_empty() => {}
+            Ok(all) => left_out.describe(format!("left out {what}: {}", all.len())),
+            Err(error) if is_unknown_command(&error) => {}
+            Err(error) => left_out.describe(format!("cannot tell whether Redis has {what} ({error})")),
+        }
+    }
+}
+
+/// The second text is that of raftmap's own port.
+pub(super) fn is_unknown_command(error: &RedisError) -> bool {
+    ["unknown command", "not supported"].iter().any(|text| error.to_string().contains(text))
 }
 
 /// The primaries of the server's Redis Cluster, if it is in one.
@@ -160,32 +230,36 @@ struct RunningRedis<'a> {
     copy: &'a mut RedisCopy,
     bar: &'a ProgressBar,
     database: u64,
-    /// False once it is known that the server has no expiry times of fields.
-    may_expire_fields: bool,
+    /// The counts of `INFO keyspace` for each database that has keys, if the server tells.
+    keyspace: Option<BTreeMap<u64, String>>,
+    /// The commands for expiry times that the server has turned out to lack.
+    unknown_commands: Vec<&'static str>,
 }
 
 impl<'a> RunningRedis<'a> {
     fn new(mut redis: Connection, copy: &'a mut RedisCopy, bar: &'a ProgressBar) -> Self {
-        // Only Redis counts them.
-        let info = redis::cmd("INFO").arg("keyspace").query::<String>(&mut redis).unwrap_or_default();
-        let mut counts = info.split("subexpiry=").skip(1).peekable();
-        let may_expire_fields = counts.peek().is_none() || counts.any(|count| !count.starts_with('0'));
-        Self { redis, copy, bar, database: 0, may_expire_fields }
+        let counts = |line: &str| {
+            let (database, counts) = line.strip_prefix("db")?.split_once(':')?;
+            Some((database.parse().ok()?, counts.to_owned()))
+        };
+        let info = redis::cmd("INFO").arg("keyspace").query::<String>(&mut redis).ok();
+        let keyspace = info.map(|info| info.lines().filter_map(counts).collect());
+        Self { redis, copy, bar, database: 0, keyspace, unknown_commands: Vec::new() }
     }
 
     /// Copies the selected database as number 0, and those after it up to `end`.
     fn copy_databases(mut self, end: u64) -> Result<(), ReadError> {
-        // Servers before version 7 have no functions. All primaries of a cluster have the same.
-        let libraries = redis::cmd("FUNCTION").arg("LIST").query::<Vec<Value>>(&mut self.redis);
-        let counted = &mut self.copy.left_out.libraries;
-        *counted = libraries.map_or(0, |all| all.len() as u64).max(*counted);
         self.copy_database()?;
         for database in 1..end {
             match redis::cmd("SELECT").arg(database).exec(&mut self.redis) {
                 Err(error) if NO_MORE_DATABASES.iter().any(|text| error.to_string().contains(text)) => break,
                 Err(error) if matches!(error.code(), Some("NOPERM" | "ERR")) => {
-                    note!("raftmap: this user of Redis may not use SELECT, so only database 0 is imported");
-                    self.copy.left_out.has_unread_databases = true;
+                    if self.keyspace.as_ref().is_some_and(|counts| !counts.contains_key(&database)) {
+                        continue;
+                    }
+                    self.copy.left_out.describe(format!(
+                        "left out the databases from {database} on: this user of Redis may not use SELECT for them"
+                    ));
                     break;
                 }
                 selected => selected?,
@@ -246,10 +320,14 @@ impl<'a> RunningRedis<'a> {
                 redis::from_redis_value(transaction).map_err(RedisError::from)?;
             let mut value = match value {
                 // The key does not exist any more.
-                _ if left_ms == -2 => continue,
+                _ if left_ms == GONE => continue,
                 Err(error) if error.code() == Some("WRONGTYPE") => {
                     changed.push(key);
                     continue;
+                }
+                Ok(reply) if kind == "stream" => {
+                    self.copy.left_out.count(PRODUCERS, redis_values::producers(&reply));
+                    redis_values::parse(reply, &kind).map_err(RedisError::from)?
                 }
                 value => redis_values::parse(value?, &kind).map_err(RedisError::from)?,
             };
@@ -261,32 +339,61 @@ impl<'a> RunningRedis<'a> {
         Ok(changed)
     }
 
-    /// Reads when the fields of a hash expire. Returns whether anything is left of the value.
+    /// Reads when the fields of a hash expire, and leaves out the members of a set that do. Returns whether anything is
+    /// left of the value.
     fn add_expiry_times(&mut self, key: &[u8], value: &mut RedisValue) -> Result<bool, ReadError> {
-        let RedisValue::Hash(fields) = value else { return Ok(true) };
+        match value {
+            RedisValue::Hash(fields) => {
+                let mut left_ms =
+                    self.times_left(["HPTTL", "FIELDS"], key, fields.iter().map(|(name, ..)| name))?;
+                let now_ms = now_ms();
+                fields.retain_mut(|(.., time_ms)| {
+                    let left_ms = left_ms.next().unwrap_or(NO_EXPIRY);
+                    *time_ms = u64::try_from(left_ms).ok().map(|left_ms| now_ms.saturating_add(left_ms));
+                    left_ms != GONE
+                });
+                Ok(!fields.is_empty())
+            }
+            RedisValue::Set(members) => {
+                let mut left_ms = self.times_left(["SPTTL", "MEMBERS"], key, members.iter())?;
+                members.retain(|_| {
+                    let left_ms = left_ms.next().unwrap_or(NO_EXPIRY);
+                    self.copy.left_out.count(EXPIRING_MEMBERS, u64::from(left_ms >= 0));
+                    left_ms == NO_EXPIRY
+                });
+                Ok(!members.is_empty())
+            }
+            _ => Ok(true),
+        }
+    }
+
+    /// The milliseconds until each of these elements expires. Empty if the server has no elements that do.
+    fn times_left<'n>(
+        &mut self,
+        [command, keyword]: [&'static str; 2],
+        key: &[u8],
+        names: impl Iterator<Item = &'n Bytes>,
+    ) -> Result<std::vec::IntoIter<i64>, ReadError> {
+        // Only Redis counts them.
+        let has_none = |counts: &String| counts.split(',').any(|count| count == "subexpiry=0");
+        let is_needless =
+            self.keyspace.as_ref().is_some_and(|all| !all.is_empty() && all.values().all(has_none))
+                || self.unknown_commands.contains(&command);
+        let names: Vec<&[u8]> = names.take_while(|_| !is_needless).map(|name| &name[..]).collect();
         let mut left_ms = Vec::new();
-        for batch in fields.chunks(BATCH_FIELDS).take_while(|_| self.may_expire_fields) {
-            let names: Vec<&[u8]> = batch.iter().map(|(name, ..)| &name[..]).collect();
-            match redis::cmd("HPTTL")
-                .arg(key)
-                .arg("FIELDS")
-                .arg(names.len())
-                .arg(names)
+        for batch in names.chunks(BATCH_FIELDS) {
+            match redis::cmd(command)
+                .arg((key, keyword, batch.len(), batch))
                 .query::<Vec<i64>>(&mut self.redis)
             {
-                Err(error) if error.to_string().contains("unknown command") => break,
+                Err(error) if is_unknown_command(&error) => {
+                    self.unknown_commands.push(command);
+                    break;
+                }
                 found => left_ms.extend(found?),
             }
         }
-        self.may_expire_fields &= fields.is_empty() || !left_ms.is_empty();
-        let (now_ms, mut left_ms) = (now_ms(), left_ms.into_iter());
-        fields.retain_mut(|(.., time_ms)| {
-            let left_ms = left_ms.next().unwrap_or(-1);
-            *time_ms = u64::try_from(left_ms).ok().map(|left_ms| now_ms.saturating_add(left_ms));
-            // It has expired or was deleted meanwhile.
-            left_ms != -2
-        });
-        Ok(!fields.is_empty())
+        Ok(left_ms.into_iter())
     }
 }
 

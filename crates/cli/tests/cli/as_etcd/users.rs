@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::member::{Member, base64, cluster, start_all};
 use crate::rescue::shell;
-use crate::support::{TEST_TIMEOUT, raftmap, run};
+use crate::support::{OneServer, TEST_TIMEOUT, raftmap, run, write};
 
 const DENIED: &str = "etcdserver: permission denied";
 
@@ -172,4 +172,33 @@ fn commands_log_in_with_the_password_of_etcdctl() {
     }
     assert!(with("ETCDCTL_USER=root:guess", revert).failure(1).contains("no user root with this password"));
     assert!(with("ETCDCTL_USER=till:till", revert).failure(1).contains("DENIED"));
+}
+
+#[test]
+fn a_move_that_leaves_the_users_behind_is_incomplete() {
+    let folder = tempfile::tempdir().unwrap();
+    let [mut member] = cluster(folder.path(), "http");
+    member.flags += " --bcrypt-cost 4";
+    member.start();
+    member.put("key", "value");
+    enable_users(&member);
+    let (address, as_root) =
+        (member.client, |line: &str| run(shell(folder.path(), line).env("ETCDCTL_USER", "root:root")));
+    let error = as_root(&format!("raftmap export --for-etcd {address} --out snapshot.db")).failure(7);
+    assert!(error.contains("has no users") && error.contains("etcdctl snapshot save"), "{error}");
+
+    as_root(&format!("raftmap backup --out all.backup --insecure --endpoints {address}")).text();
+    let restore = "raftmap restore all.backup --cluster new --id 1 --member 1=host --data";
+    assert!(as_root(&format!("{restore} own")).failure(7).contains("--as-etcd"));
+    as_root(&format!("{restore} other --as-etcd")).text();
+
+    let import = |users: &str| {
+        let users = write(folder.path(), "users.toml", format!("[users.root]\nroles=[]\n{users}"));
+        let target = OneServer::start_with(&["--users", users.to_str().unwrap()]);
+        run(crate::etcd::import(&target, &address.to_string())
+            .args(["--as", "operator"])
+            .env("ETCDCTL_USER", "root:root"))
+    };
+    assert!(import("").failure(7).contains("define till with"));
+    import("[users.till]\nroles=[]").text();
 }

@@ -18,7 +18,7 @@ use crate::support::{OneServer, run, run_with, wait_until};
 /// The databases, names and values of the keys in an export.
 fn exported(one: &OneServer, arguments: &str) -> Vec<(u64, String, Value)> {
     let ended = one.run(&format!("export --for-redis --out - {arguments}"));
-    assert_eq!(ended.code, Some(0), "{}", ended.err);
+    assert!(ended.code == Some(0) || ended.err.contains("have changed during the export"), "{}", ended.err);
     let keys = Reader::new(&ended.out[..]).unwrap().map(|item| match item.unwrap() {
         Item::Key { database, key, value, .. } => (database, key.escape_ascii().to_string(), value.unwrap()),
         Item::Functions => unreachable!(),
@@ -83,9 +83,6 @@ fn an_operator_gets_all_databases_at_one_revision_while_clients_write() {
             let [first, last]: [u64; 2] = numbers.collect::<Vec<_>>().try_into().unwrap();
             assert!(first == last || first == last + 1, "{first} and {last}");
         }
-        wait_until("another user is warned", || {
-            one.run("export --for-redis --out -").err.contains("one after the other")
-        });
     });
 }
 
@@ -132,7 +129,8 @@ fn an_export_says_what_its_file_lacks() {
     wait_until("a receipt is reported", || {
         command("RPUSH jobs one").exec(client).unwrap();
         ask::<()>(client, "BRPOP jobs 0");
-        one.run("export --for-redis --out -").err.contains("had not confirmed yet")
+        let ended = one.run("export --for-redis --out -");
+        ended.code == Some(7) && ended.err.contains("had not confirmed yet")
     });
 }
 

@@ -1,5 +1,6 @@
 //! Moving data between Redis and raftmap, in both directions.
 
+mod completeness;
 mod contents;
 mod export;
 mod random;

@@ -11,20 +11,20 @@ use super::{ask, command, run_all, start};
 use crate::import::{RealRedis, redis_address, redis_client};
 use crate::support::{Ended, OneServer, TEST_TIMEOUT, program, run, wait_until};
 
-const REDIS: &str = "redis-server";
+pub(super) const REDIS: &str = "redis-server";
 const VALKEY: &str = "valkey-server";
 
 /// An import sets the expiry time of a key with a request.
 const REQUEST_MS: u64 = 60_000;
 
-struct Peer {
-    client: Connection,
-    process: RealRedis,
+pub(super) struct Peer {
+    pub(super) client: Connection,
+    pub(super) process: RealRedis,
     folder: TempDir,
 }
 
 impl Peer {
-    fn start(name: &str) -> Self {
+    pub(super) fn start(name: &str) -> Self {
         Self::start_in(name, tempfile::tempdir().unwrap())
     }
 
@@ -136,6 +136,8 @@ fn each_server_loads_the_sizes_that_servers_encode_differently() {
     let expected = Contents::of(raftmap);
     let error = run(one.command(["export", "--out"]).arg(one.folder.path().join("dump.rdb"))).err;
     assert!(error.contains("run the export with --target"), "{error}");
+    // Later releases convert the sizes of 8.8.0 only in files of its version.
+    assert!(one.run("export --for-redis --out - --target redis-8.8").out.starts_with(b"REDIS0014"));
     for name in [REDIS, VALKEY] {
         let (mut peer, ended) = Peer::of_export(name, &one, &["--target", target_of(name)]);
         assert_eq!((ended.code, &ended.err[..]), (Some(0), ""));
@@ -167,22 +169,6 @@ fn redis_migrates_its_keys_to_raftmap() {
     migrate("REPLACE").unwrap();
     assert_eq!(ask::<usize>(&mut redis.client, "DBSIZE"), 0);
     expected.check(&mut redis_client(&one, 0), REQUEST_MS);
-}
-
-#[test]
-#[ignore = "needs Redis"]
-fn an_import_after_a_rehearsal_names_the_databases_that_have_keys() {
-    let (one, mut redis) = (start(), Peer::start(REDIS));
-    let address = format!("unix://{}", redis.process.1.display());
-    let import = || run(&mut one.command(["import", "--json", "--from-redis", &address]));
-    run_all(&mut redis.client, "SET a 1, SELECT 2, RPUSH jobs one");
-    assert_eq!(import().json()["maps_with_keys"], serde_json::json!([]));
-    for drained in ["LPOP jobs", "FLUSHALL"] {
-        run_all(&mut redis.client, drained);
-        let ended = import();
-        assert!(ended.err.contains("already have keys: the default map (--map ''), redis-2"), "{ended:?}");
-        assert_eq!(ended.json()["maps_with_keys"], serde_json::json!(["", "redis-2"]));
-    }
 }
 
 #[test]

@@ -35,6 +35,9 @@ pub struct Survivor {
     pub members: Membership,
     /// Descriptions of all problems.
     pub wrong: Vec<String>,
+    /// Whether one of them keeps entries of its log from being saved.
+    #[doc(hidden)]
+    pub lacks_entries: bool,
     addresses: Option<ServerAddresses>,
 }
 
@@ -128,7 +131,10 @@ impl Survivor {
                 None
             }
         };
-        let mut survivor = Self { stopped, term, log, applied, reaches: None, members, wrong, addresses };
+        let lacks_entries = examination.hard_state.as_ref().is_ok_and(|examined| examined.hard_state.damaged)
+            || !examination.log.as_ref().is_ok_and(|log| !matches!(log.end, LogEnd::Damaged(_)));
+        let mut survivor =
+            Self { stopped, term, log, applied, reaches: None, members, wrong, lacks_entries, addresses };
         survivor.reaches = survivor.last_recoverable();
         Ok(survivor)
     }
@@ -138,6 +144,7 @@ impl Survivor {
         let applied = self.applied?;
         if let Some(mismatch) = self.stopped.mismatch(applied) {
             self.wrong.push(mismatch);
+            self.lacks_entries = true;
             return Some(applied).filter(|applied| applied.index > LogIndex(0));
         }
         Some(self.log.map_or(applied, |(_, last)| last)).filter(|reaches| reaches.index > LogIndex(0))

@@ -1,7 +1,8 @@
 //! Builds the listpacks in which a stream has its entries. `packed` reads them.
 //!
 //! Each element is followed by its size, with 7 bits in each byte. Servers disagree about the largest size of each
-//! width, such as 16,383: older ones put a zero before it, Redis 8.8 and Valkey 9.1 do not. Each requires its own form.
+//! width, such as 16,383: most put a zero before it. The first releases of Redis 8.8, Redis 8.10 and Valkey 9.1 do not,
+//! and require their own form.
 
 use bytes::BufMut;
 

@@ -32,7 +32,7 @@ pub struct Written {
     pub permanent_fields: u64,
     /// The streams that have lost counts or the active times of consumers, for the same reason.
     pub simplified_streams: u64,
-    /// Whether a stream has a size that Redis 8.8 and Valkey 9.1 encode differently from older servers.
+    /// Whether a stream has a size that some releases of Redis and Valkey encode differently.
     pub has_disputed_size: bool,
 }
 

@@ -9,7 +9,9 @@ use super::listpack::Listpack;
 use super::{Key, Writer, ensure_intact};
 use crate::collection::{Entry, Group, Stream, StreamId};
 use crate::dump::streams::SAME_FIELDS;
-use crate::dump::target::{VERSION_OF_ACTIVE_TIMES, VERSION_OF_COUNTS, VERSION_OF_STREAMS};
+use crate::dump::target::{
+    Target, VERSION_OF_ACTIVE_TIMES, VERSION_OF_COUNTS, VERSION_OF_SHORT_SIZES, VERSION_OF_STREAMS,
+};
 
 const ALL: RangeInclusive<StreamId> = 0..=StreamId::MAX;
 
@@ -121,6 +123,9 @@ impl<W: Write> Writer<W> {
             }
         }
         self.written.has_disputed_size |= pack.is_disputed;
+        if pack.is_disputed && self.target == Target::Redis8_8 {
+            self.written.version = self.written.version.max(VERSION_OF_SHORT_SIZES);
+        }
         self.string(&master_id.to_be_bytes())?;
         self.string(&pack.finish())
     }
