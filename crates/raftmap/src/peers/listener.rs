@@ -178,6 +178,10 @@ async fn exchange_hellos(
                 Proof::Certificate(id) => Some(id),
                 Proof::Unnamed => None,
             };
+            // A server that expects another certificate at this address sends no hello.
+            if let Some(id) = certified_id.filter(|id| *id != net.member.node_id) {
+                let _is_later = net.presence.expected_by.set(id);
+            }
             return Err(HandshakeError::RefusedBy {
                 by: certified_id.filter(|id| net.peer(*id).is_some()),
                 refusal,

@@ -1,8 +1,9 @@
-//! Stores which servers formed the cluster.
+//! Stores which servers formed the cluster, or that this one must not form another.
 
+use std::path::Path;
 use std::sync::Arc;
 
-use raftmap_log::{Formation, FormationFile, FormationRecord, RealDisk};
+use raftmap_log::{Formation, FormationFile, FormationRecord, RealDisk, fence};
 use raftmap_replica::Event;
 
 use super::failstop::{Failstop, NodeError};
@@ -33,8 +34,8 @@ impl FormationKeeper {
 }
 
 /// Keeps servers from starting on the data directory of one that has lost its earlier data.
-pub(crate) fn fence_lost(data_dir: &std::path::Path, reason: &str) {
-    if let Err(error) = raftmap_log::fence(&raftmap_log::RealDisk, data_dir, reason) {
+pub(crate) fn fence_lost(data_dir: &Path, reason: &str) {
+    if let Err(error) = fence(&RealDisk, data_dir, reason) {
         tracing::error!(%error, "cannot mark the data directory as unusable: do not start it again");
     }
 }

@@ -16,6 +16,13 @@ fn grown() -> (Shop, String) {
     (shop, alone)
 }
 
+/// Starts the first server, and returns its log once it has exited.
+fn refusal(shop: &mut Shop, line: &str) -> String {
+    shop.spawn(1, line);
+    assert_eq!(shop.exit_code(1), Some(1));
+    shop.logged(1, "cannot start")
+}
+
 #[test]
 fn after_a_lost_disk_it_never_serves_and_its_advice_leads_back() {
     let (mut shop, alone) = grown();
@@ -24,11 +31,11 @@ fn after_a_lost_disk_it_never_serves_and_its_advice_leads_back() {
     shop.wait_for_voters(3);
 
     shop.lose_disk(1);
-    let refusal = shop.run(&alone).failure(1);
-    assert!(refusal.contains("of a running cluster expects a member at this address"), "{refusal}");
-    assert!(!refusal.contains("accepting requests"), "{refusal}");
+    let log = refusal(&mut shop, &alone);
+    assert!(log.contains("of a running cluster expects a member at this address"), "{log}");
+    assert!(!log.contains("accepting requests"), "{log}");
     [2, 3].into_iter().for_each(|machine| shop.kill(machine));
-    assert!(shop.run(&alone).failure(1).contains("must not be used any more"), "nobody tells it again");
+    assert!(refusal(&mut shop, &alone).contains("must not be used any more"), "nobody tells it again");
 
     [2, 3].into_iter().for_each(|machine| shop.serve(machine));
     shop.run("rm -r data-1/*").text();
@@ -39,7 +46,7 @@ fn after_a_lost_disk_it_never_serves_and_its_advice_leads_back() {
 
     // The others now expect its successor at that address.
     shop.lose_disk(1);
-    assert!(shop.run(&alone).failure(1).contains("expects a member at this address"));
+    assert!(refusal(&mut shop, &alone).contains("expects a member at this address"));
 }
 
 /// Nobody can tell it at its first start. By then it has more entries than the others.
@@ -55,7 +62,7 @@ fn if_the_others_return_later_it_stops_for_good_and_its_writes_can_be_saved() {
     shop.serve(2);
     assert_eq!(shop.exit_code(1), Some(5));
     shop.kill(2);
-    assert!(shop.run(&alone).failure(1).contains("must not be used any more"));
+    assert!(refusal(&mut shop, &alone).contains("must not be used any more"));
     shop.run("raftmap recover data-1 --out late.backup --yes").text();
     assert_eq!(shop.run("raftmap check late.backup --json").json()["keys"], 100);
 }
