@@ -6,8 +6,6 @@ import { test } from 'node:test';
 import { openBrowser, openPage } from './browser.js';
 import { Cluster, until } from '../../clients/javascript/test/servers.js';
 
-const HOUR_MS = 3_600_000;
-
 const base64 = (text) => Buffer.from(text).toString('base64');
 
 test('the editor of the console', async (context) => {
@@ -25,7 +23,7 @@ test('the editor of the console', async (context) => {
     const options = { method: 'POST', headers: { 'content-type': 'application/json' }, body: JSON.stringify(request) };
     return (await fetch(`/raftmap.v1.Map/${name}`, options)).json();
   }, [name, request]);
-  const put = (key, value, ttlMs = 0) => call('Put', { entries: [{ key: base64(key), value: base64(value), ttlMs }] });
+  const put = (key, value) => call('Put', { entries: [{ key: base64(key), value: base64(value) }] });
   /** `{ value, leftMs }`, where `leftMs` is `null` for a key that never expires; `null`: there is no such key. */
   const read = async (key) => {
     const { results: [{ entry }] } = await call('Get', { keys: [base64(key)] });
@@ -43,60 +41,6 @@ test('the editor of the console', async (context) => {
     assert.deepEqual(page.faults, []);
     await page.unrouteAll({ behavior: 'ignoreErrors' });
     await page.context().close();
-  });
-
-  /**
-   * Until somebody renews the key, by calling what this returns, the page reads that it expires in `leftMs`, or never with `null`. The
-   * revision stays. The page may read a key at any time, because it was told of a change.
-   */
-  const beforeRenewal = async (leftMs) => {
-    let isRenewed = false;
-    await page.route('**/raftmap.v1.{Map/Get,LargeKeys/Preview}', async (route) => {
-      if (isRenewed) {
-        await route.fallback();
-        return;
-      }
-      const response = await route.fetch();
-      const answer = await response.json();
-      (answer.results?.[0] ?? answer).entry.expiresAtMs = leftMs === null ? '0' : String(Date.now() + leftMs);
-      await route.fulfill({ response, json: answer });
-    });
-    return () => { isRenewed = true; };
-  };
-
-  await part('a key that was renewed meanwhile keeps its time', async () => {
-    for (const [key, leftBefore] of [['lease', 3000], ['given a lease', null]]) {
-      await put(key, 'old', HOUR_MS);
-      const renew = await beforeRenewal(leftBefore);
-      await show(key);
-      await shows('.entry-key', key);
-      await shows('#value', 'old');
-      await press('Edit');
-      renew();
-      await page.fill('#editor-value', 'new');
-      await save();
-      await isClosed();
-      const { value, leftMs } = await read(key);
-      assert.equal(value, 'new');
-      assert.ok(leftMs > HOUR_MS / 2, `${key} expires in ${leftMs} ms`);
-    }
-  });
-
-  await part('a key that is about to expire is not written for a moment', async () => {
-    await put('short', 'old', HOUR_MS);
-    await show('short');
-    await shows('#value', 'old');
-    await press('Edit');
-    await page.fill('#editor-value', 'new');
-    const renew = await beforeRenewal(500);
-    await save();
-    await shows('#editor', 'the key is about to expire');
-    renew();
-    assert.equal((await read('short')).value, 'old');
-    await page.selectOption('#expiry', 'never');
-    await save();
-    await isClosed();
-    assert.deepEqual(await read('short'), { value: 'new', leftMs: null });
   });
 
   await part('a key with an end of line is made as it is', async () => {

@@ -133,6 +133,7 @@ test('in a conflict the safe button stands out and has the focus', async (contex
   await page.keyboard.press('Escape');
   assert.equal(await page.inputValue('#editor-value'), 'mine', 'Escape leads back to the text');
   await save(page);
+  await page.getByRole('button', { name: 'Overwrite with my value' }).click();
   await isClosed(page);
   assert.equal(await cluster.command('get', 'lamp'), 'mine');
   await shows(page, '#value', 'mine');
@@ -265,20 +266,4 @@ test('long keys and values fit a phone', async (context) => {
     await assertFits(`${name} in the list`);
   }
   assert.deepEqual(page.faults, []);
-});
-
-test('the tuple keys of typed maps are shown, found and written', async (context) => {
-  const { cluster, page } = await openKeys(context);
-  const [booked, added] = ['hall 2027-01-05 00000000000000000600', 'hall 2027-01-06 00000000000000000090'];
-  await fill(page, [booked, 'hall!202 2027-01-05 00000000000000000600', 'halls 2027-01-05 00000000000000000600']);
-  await page.fill('#prefix', 'hall ');
-  await until('only that room is listed', async () => `${await rows(page)}` === booked);
-  await page.locator('#keys .key-name').click();
-  await shows(page, '.entry-key', booked);
-
-  await page.getByRole('button', { name: 'New key' }).click();
-  await page.fill('#editor-key', added);
-  await save(page);
-  await isClosed(page);
-  assert.equal(await cluster.command('count', '--tuple-keys', '["hall","2027-01-06",90]'), '1\n');
 });

@@ -53,11 +53,13 @@ test('the console of a server', async (context) => {
     await shows('.entry-key', 'shop/lamp');
     assert.equal(await text('#value pre'), '{\n  "price": 1.50,\n  "id": 12345678901234567890\n}');
     await page.keyboard.press('e');
-    await page.fill('#editor-value', 'sold out');
+    await page.fill('#editor-value', '{"sold":"out"}');
     await page.locator('#editor-value').press('Control+Enter');
     await isClosed();
+    await shows('#value pre', '"sold": "out"');
+    assert.equal(await cluster.command('get', 'shop/lamp'), '{"sold":"out"}');
+    await cluster.command('put', 'shop/lamp', 'sold out');
     await shows('#value pre', 'sold out');
-    assert.equal(await cluster.command('get', 'shop/lamp'), 'sold out');
     await assertUsable(page);
   });
 

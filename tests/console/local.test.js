@@ -88,3 +88,20 @@ test('a browser without a certificate learns how to get in', async (context) => 
   assert.equal(await page.evaluate(() => JSON.stringify({ ...sessionStorage }).includes('somebody')), false);
   assert.deepEqual(page.faults, []);
 });
+
+test('a page that is signed out is idle, and the printed address signs it in again', async (context) => {
+  const url = await startServer(context);
+  const page = await openPage(await openBrowser(context));
+  await page.goto(url);
+  await page.locator('#sign-out').click();
+  await page.locator('#sign-in').waitFor();
+  let calls = 0;
+  page.on('request', () => { calls += 1; });
+  // Only time can show that nothing happens.
+  await page.waitForTimeout(2000);
+  assert.ok(calls <= 4, `${calls} calls`);
+  await page.goto(url);
+  await shows(page, '#headline', 'leads in term');
+  assert.ok(!(await page.evaluate(() => location.href)).includes('token'));
+  assert.deepEqual(page.faults, []);
+});

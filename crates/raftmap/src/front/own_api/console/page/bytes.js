@@ -104,13 +104,11 @@ const UNSEEN = /[\p{Default_Ignorable_Code_Point}\p{Zl}\p{Zp}\u2800\ufff9-\ufffb
 
 const codeOf = (letter) => `⟨U+${letter.codePointAt(0).toString(16).toUpperCase().padStart(4, '0')}⟩`;
 
-/** A key as a single line: as text if all of it is visible, else in hexadecimal. */
-export function keyLabel(key) {
-  const text = textOf(key);
-  if (text === null) return { label: toHex(key), isText: false };
-  const label = text.replaceAll('\n', '⏎').replaceAll('\r', '␍').replaceAll('\t', '⇥')
-    .replace(/ +$/, (spaces) => '␠'.repeat(spaces.length)).replace(UNSEEN, codeOf);
-  return { label, isText: true };
+/** A text in one line, with a sign for each character that could not be seen. */
+export function visible(text) {
+  const end = text.split('').findLastIndex((letter) => letter !== ' ') + 1;
+  return text.slice(0, end).replaceAll('\n', '⏎').replaceAll('\r', '␍').replaceAll('\t', '⇥').replace(UNSEEN, codeOf)
+    + '␠'.repeat(text.length - end);
 }
 
 /** A hex dump: offset, digits and letters. `width`: bytes in a line, 8 or 16. */

@@ -8,6 +8,9 @@ const GRACE_MS = 500;
 
 let refused = () => {};
 
+/** If `raftmap console` forwards the calls of this page: the scheme of the servers, `http` or `https`. Else `null`. */
+export let forwardedScheme = null;
+
 /** Called when the server does not accept the user of this page. */
 export function onUnauthenticated(listener) {
   refused = listener;
@@ -49,9 +52,11 @@ export async function call(name, request, { timeoutMs = 5000, signal, token = us
 async function exchange(path, options, { signal, timeout, timeoutMs }) {
   try {
     const response = await fetch(path, options);
+    forwardedScheme = response.headers.get('raftmap-server-scheme');
     return { ok: response.ok, status: response.status, text: await response.text() };
   } catch {
     if (signal?.aborted) throw Failure.stopped();
-    throw Failure.lost(timeout.aborted ? `no response within ${timeoutMs} ms` : 'the server cannot be reached');
+    if (timeout.aborted) throw Failure.lost(`no response within ${timeoutMs} ms`);
+    throw Failure.lost(forwardedScheme ? 'the command `raftmap` that printed this address cannot be reached' : 'the server cannot be reached');
   }
 }

@@ -1,5 +1,6 @@
 // The cluster view: the leader, the state of each server, and graphs.
 
+import { forwardedScheme } from './call.js';
 import { consoleOf } from './cluster.js';
 import { button, byId, el, setAttribute, setText, svg } from './dom.js';
 import { events, onEvent } from './events.js';
@@ -81,7 +82,7 @@ export function headline() {
   if (phase === 'denied') return { text: 'You do not have permission to see the cluster', kind: 'bad' };
   if (phase === 'silent' && !view) return { text: 'The server does not respond', kind: 'bad' };
   if (!view) return { text: 'Connecting to the server', kind: 'waiting' };
-  if (phase === 'silent') return { text: `Server ${view.by} does not respond`, kind: 'bad' };
+  if (phase === 'silent') return { text: forwardedScheme ? 'This page reaches no server' : `Server ${view.by} does not respond`, kind: 'bad' };
   if (view.leader === null) return { text: 'There is no leader', kind: 'waiting' };
   return { text: `Server ${view.leader} leads in term ${grouped(view.term)}`, kind: 'good' };
 }
@@ -94,7 +95,7 @@ function drawHeadline() {
     return;
   }
   const parts = [];
-  if (phase === 'silent') parts.push('This is its last known state.');
+  if (phase === 'silent') parts.push('This is the last known state.');
   else if (view.isForming) parts.push('A new cluster needs all its initial members to run and be connected once.');
   else if (view.leader === null) {
     const voters = counted(view.voters, 'voter', 'voters');
@@ -136,11 +137,11 @@ function drawFigures(view) {
   const { entries } = series.committed.latest();
   const read = series.medianRead();
   const isFailing = series.latency.latest().read === null;
-  setText(byId('figure-committed'), typeof entries === 'number' ? rate(entries) : '–');
+  setText(byId('figure-committed'), typeof entries === 'number' && state.phase === 'fine' ? rate(entries) : '–');
   setText(byId('figure-read'), isFailing ? 'failing' : read === null || state.phase !== 'fine' ? '–' : micros(read));
   setAttribute(byId('figure-read'), 'data-kind', isFailing ? 'bad' : null);
   const here = view.members.filter((member) => member.role === 'voter' && !member.isAway).length;
-  setText(byId('figure-voters'), `${here} of ${view.voters}`);
+  setText(byId('figure-voters'), `${state.phase === 'fine' ? here : '?'} of ${view.voters}`);
   setAttribute(byId('figure-voters'), 'data-kind', here < view.voters ? (here < view.majority ? 'bad' : 'warn') : null);
   setText(byId('figure-index'), grouped(view.commit));
 }
@@ -270,7 +271,7 @@ function drawCard(card, member, view, most) {
 /** A word for the state of a server, and its severity. */
 function stateOf(member) {
   if (member.isAway) return ['offline', 'bad'];
-  if (member.isOwn && state.phase === 'silent') return ['no response', 'bad'];
+  if (state.phase === 'silent') return member.isOwn && !forwardedScheme ? ['no response', 'bad'] : ['unknown', 'warn'];
   const wrong = member.notes?.find((entry) => entry.isBad);
   if (wrong) return [wrong.is, 'bad'];
   if (member.leads) return ['leader', 'leader'];

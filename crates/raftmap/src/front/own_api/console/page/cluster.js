@@ -1,5 +1,6 @@
 // Combines the status reports of all servers into one view, which is the same on each server.
 
+import { forwardedScheme } from './call.js';
 import { uptime } from './format.js';
 
 const ROLES = { VOTER: 'voter', LEARNER: 'learner' };
@@ -10,6 +11,19 @@ const LAG_NOTED = 10_000;
 
 /** The remaining validity of a certificate below which it is mentioned: 30 days. */
 const CERTIFICATE_NOTED_MS = 30 * 86_400_000;
+
+/** Plain words for the usual errors of the network and of TLS, which have no codes in the status. */
+const DISCONNECTS = [
+  [/connection refused/i, 'nothing listens at its peer address'],
+  [/timed out|no response/i, 'it does not respond'],
+  [/close_notify|connection reset|broken pipe|closed|\beof\b/i, 'the connection was closed'],
+];
+
+/** A refusal, and a hint about TLS, say what to repair. */
+function plainly({ problem = '', refused }) {
+  const isHelpful = refused || problem.includes('use TLS');
+  return (!isHelpful && DISCONNECTS.find(([error]) => error.test(problem))?.[1]) || problem;
+}
 
 const number = (value) => Number(value ?? 0);
 
@@ -70,7 +84,7 @@ function memberOf(id, { by, leader, commit, own, led, seen }) {
   const lag = led && (own || applied > 0 ? Math.max(0, commit - applied) : number(led.lag));
   const said = (value) => (own ? number(value) : null);
   // A server's own status takes precedence. If it is disconnected, another server reports the reason.
-  const problem = own?.problem ?? (isAway ? judge.problem : undefined);
+  const problem = own?.problem ?? (isAway ? plainly(judge) : undefined);
   const notesOfMember = () => {
     if (!own && !led && !problem) return null;
     const words = { ...told, damaged: (own ?? led ?? {}).damaged, lag, needsSnapshot: led?.needsSnapshot, problem };
@@ -85,6 +99,7 @@ function memberOf(id, { by, leader, commit, own, led, seen }) {
     role: ROLES[told.role] ?? 'not a member',
     state: own ? (STATES[own.state] ?? 'unknown') : null,
     isAway,
+    isRefused: isAway && judge.refused === true,
     awayMs,
     term: said(own?.term),
     log: isHeard ? number(told.lastLogIndex) : null,
@@ -129,5 +144,5 @@ function notesOf(told, { isAway, isOwn }) {
 /** The URL of a member's console; `null` if its address is invalid. */
 export function consoleOf(address) {
   if (!/^(\[[0-9a-f:.]+\]|[\w.-]+):\d+$/i.test(address)) return null;
-  return `${location.protocol}//${address}/console/`;
+  return `${forwardedScheme ? `${forwardedScheme}:` : location.protocol}//${address}/console/`;
 }

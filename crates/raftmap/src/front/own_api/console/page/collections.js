@@ -11,15 +11,20 @@ import { size } from './format.js';
  * @param {{ kind?: string, length?: string, lines?: { parts: Part[] }[], ranges?: object[] }} response
  */
 export function collectionOf({ kind, length = '0', lines = [], ranges }) {
-  return kind ? { type: kind, length: Number(length), lines: lines.map(({ parts }) => parts.map(label).join('')), ranges } : null;
+  if (!kind) return null;
+  const isCut = lines.some(({ parts }) => parts.some((part) => beginningOf(part).length < Number(part.bytes ?? 0)));
+  return { type: kind, length: Number(length), lines: lines.map(({ parts }) => parts.map(label).join('')), isCut, ranges };
 }
+
+/** @param {Part} part */
+const beginningOf = ({ beginning = '' }) => fromBase64(beginning) ?? new Uint8Array();
 
 /**
  * The bytes in one line, as text or else in hex.
  * @param {Part} part
  */
-function label({ beginning = '', bytes = '0' }) {
-  const shown = fromBase64(beginning) ?? new Uint8Array();
+function label(part) {
+  const [shown, bytes] = [beginningOf(part), part.bytes ?? '0'];
   const isCut = shown.length < Number(bytes);
   // The cut can split a character.
   const texts = (isCut ? [0, 1, 2, 3] : [0]).map((split) => textOf(shown.subarray(0, shown.length - split)));

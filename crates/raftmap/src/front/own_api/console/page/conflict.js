@@ -1,13 +1,18 @@
 // Shows a conflict: the current value of a key beside the one to be written. The last button changes nothing; it is
 // highlighted and has the focus.
 
-import { hexDump, isEqual, textOf } from './bytes.js';
+import { hexDump, isEqual, textOf, visible } from './bytes.js';
+import { expiryText } from './cluster-time.js';
+import { commonEnds, runsOf } from './diff.js';
 import { button, el } from './dom.js';
-import { grouped, span } from './format.js';
+import { counted, grouped, size } from './format.js';
+import { indentedText, isJson } from './json.js';
 
-/** How much of each value is shown. */
+/** How much of each value is shown: lines in all, and common lines and letters beside a difference. */
 const LINES_MAX = 400;
-const BYTES_MAX = 4096;
+const CONTEXT_LINES = 3;
+const CONTEXT_LETTERS = 60;
+const MARKED_LETTERS_MAX = 2000;
 
 /**
  * Another client changed, created or deleted the key before this page could write it. `current`: the current entry;
@@ -15,7 +20,7 @@ const BYTES_MAX = 4096;
  */
 export function onPut({ seen, current, mine, isNew, keep, editFurther, overwrite }) {
   const happened = !current
-    ? 'The key was deleted in the meantime.'
+    ? `The key ${seen.expiresAtMs === '0' ? 'was deleted' : 'expired or was deleted'} in the meantime.`
     : isNew ? 'The key exists already.' : 'The key was changed in the meantime.';
   // Only the expiry differs then.
   const isSame = current !== null && isEqual(current.value, mine);
@@ -36,15 +41,16 @@ export function onPut({ seen, current, mine, isNew, keep, editFurther, overwrite
 }
 
 function expiryOf({ expiresAtMs }) {
-  return expiresAtMs === 0 ? 'never expires' : `expires in about ${span(Math.max(0, expiresAtMs - Date.now()))}`;
+  return expiresAtMs === '0' ? 'never expires' : `expires ${expiryText(expiresAtMs)}`;
 }
 
 /** Another client changed the key before this page could delete it. */
 export function onRemoval({ seen, current, cancel, again }) {
   const [theirLines, seenLines] = compared(current, seen);
+  const isAlike = [...theirLines, ...seenLines].every((line) => line.className !== 'differs');
   return el('div', { class: 'conflict' },
     el('h2', { id: 'editor-title' }, 'The key was changed in the meantime.'),
-    el('p', { class: 'panel-applied' }, 'The key was not deleted.'),
+    el('p', { class: 'panel-applied' }, 'The key was not deleted.', isAlike && ' It was written again, with no difference in what is shown here.'),
     el('div', { class: 'sides' },
       side(`Current value, revision ${grouped(current.revision)}`, theirLines),
       side(`The value that you saw, revision ${grouped(seen.revision)}`, seenLines)),
@@ -56,7 +62,7 @@ export function onRemoval({ seen, current, cancel, again }) {
 /** Scrolls both sides to the first difference, once they are shown in `place`. */
 export function scrollToDifference(place) {
   for (const value of place.querySelectorAll('.side pre')) {
-    const first = value.querySelector('.differs');
+    const first = value.querySelector('mark') ?? value.querySelector('.differs');
     if (first) value.scrollTop += first.getBoundingClientRect().top - value.getBoundingClientRect().top - value.clientHeight / 3;
   }
 }
@@ -67,35 +73,62 @@ function side(title, content) {
     el('pre', { class: 'value', tabindex: 0, role: 'region', 'aria-label': title }, content));
 }
 
-/**
- * Both values as lines, with the part between their common beginning and end highlighted. `null`: they do not differ
- * there.
- */
-function compared(theirs, mine) {
-  const [a, b] = [theirs, mine].map((entry) => entry && linesOf(entry));
-  if (!a || !b) return [a ? marked(a, 0, 0) : gone(), b ? marked(b, 0, 0) : gone()];
-  const shorter = Math.min(a.length, b.length);
-  let first = 0;
-  while (first < shorter && a[first] === b[first]) first += 1;
-  let last = 0;
-  while (last < shorter - first && a.at(-1 - last) === b.at(-1 - last)) last += 1;
-  return [marked(a, first, last), marked(b, first, last)];
+/** Both values as elements, with their differences highlighted. An entry is `null` if there is none. */
+function compared(...entries) {
+  let lines = entries.map((entry) => (entry ? linesOf(entry, true) : []));
+  // Indentation would hide a difference in whitespace.
+  if (lines[0].join('\n') === lines[1].join('\n')) lines = entries.map((entry) => linesOf(entry, false));
+  const runs = runsOf(...lines);
+  return entries.map((entry, side) => (entry ? [...marked(runs, side), ...unread(entry)] : gone()));
 }
 
-function linesOf({ value: bytes, collection }) {
+function linesOf({ value: bytes, collection }, isIndented) {
   if (collection) return [`Redis ${collection.type} of length ${grouped(collection.length)}`, ...collection.lines];
   const text = textOf(bytes);
-  return (text ?? hexDump(bytes, BYTES_MAX, 8)).split('\n');
+  if (text === null) return hexDump(bytes, Infinity, 8).split('\n');
+  return (isIndented && isJson(text) ? indentedText(text) : text).split('\n');
 }
 
-function marked(lines, first, last) {
-  const shown = lines.slice(0, LINES_MAX).map((line, at) => {
-    const isCommon = at < first || at >= lines.length - last;
-    return el('span', { class: isCommon ? 'common' : 'differs' }, `${line}\n`);
-  });
-  if (lines.length > LINES_MAX) shown.push(el('span', { class: 'faint' }, `… ${grouped(lines.length - LINES_MAX)} more lines`));
-  return shown;
+const gap = (text) => el('span', { class: 'faint' }, `… ${text}\n`);
+
+function unread({ value, valueBytes = 0 }) {
+  return valueBytes > value.length ? [gap(`${size(valueBytes - value.length)} more, not compared`)] : [];
 }
+
+/** The lines of one side. Long runs of common lines are left out. */
+function marked(runs, side) {
+  const shown = [];
+  let left = runs.reduce((sum, { sides }) => sum + sides[side].length, 0);
+  for (const { isCommon, sides } of runs) {
+    if (shown.length >= LINES_MAX) break;
+    const lines = isCommon ? sides[side] : sides[side].slice(0, LINES_MAX - shown.length);
+    left -= lines.length;
+    if (isCommon) shown.push(...common(lines));
+    else shown.push(...lines.map((line, at) => differing(line, sides[1 - side][at] ?? '')));
+  }
+  return left > 0 ? [...shown, gap(`${counted(left, 'more line', 'more lines')}, not shown`)] : shown;
+}
+
+function common(lines) {
+  const row = (line) => el('span', { class: 'common' }, `${head(line, 4 * CONTEXT_LETTERS)}\n`);
+  const skipped = lines.length - 2 * CONTEXT_LINES;
+  if (skipped <= CONTEXT_LINES) return lines.map(row);
+  return [...lines.slice(0, CONTEXT_LINES).map(row), gap(`${grouped(skipped)} equal lines`), ...lines.slice(-CONTEXT_LINES).map(row)];
+}
+
+/** A line with a mark on the part in which it differs from `other`. */
+function differing(line, other) {
+  // By code points, so that no mark splits a character.
+  const letters = [...line];
+  const [first, last] = commonEnds(letters, [...other]);
+  const text = (from, to) => letters.slice(from, to).join('');
+  const before = first > CONTEXT_LETTERS ? `…${text(first - CONTEXT_LETTERS, first)}` : text(0, first);
+  const middle = visible(head(text(first, letters.length - last), MARKED_LETTERS_MAX));
+  return el('span', { class: 'differs' },
+    before, first + last > 0 && middle ? el('mark', {}, middle) : middle, `${head(text(letters.length - last), CONTEXT_LETTERS)}\n`);
+}
+
+const head = (text, count) => (text.length > count ? `${text.slice(0, count)}…` : text);
 
 function gone() {
   return [el('span', { class: 'faint' }, 'no value')];

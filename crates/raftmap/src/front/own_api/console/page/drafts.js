@@ -7,7 +7,10 @@ const drafts = new Map();
 /** A new key has no name yet. */
 const nameOf = ({ map, key }) => `${key ? toHex(key) : 'new'} ${map}`;
 
-/** `{ base, fields }`: the entry as it was when editing started, and the contents of the fields. */
+/**
+ * `{ base, fields, isRejected }`: the entry as it was when editing started, the contents of the fields, and whether the
+ * user has preferred another client's change to them.
+ */
 export const draftOf = (entry) => drafts.get(nameOf(entry)) ?? null;
 
 export const keepDraft = (draft) => drafts.set(nameOf(draft.base), draft);

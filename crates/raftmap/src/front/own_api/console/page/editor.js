@@ -2,15 +2,18 @@
 // Otherwise, the dialog shows both values, and the user decides. It keeps to the map for which it was opened, even if
 // the back button changes the view behind it.
 
-import { decode, isEqual, keyLabel } from './bytes.js';
+import { decode, isEqual } from './bytes.js';
+import { syncClusterTime } from './cluster-time.js';
 import * as conflict from './conflict.js';
 import { announce, button, byId, el, setText, toast } from './dom.js';
+import { doubtsOf } from './doubts.js';
 import { draftOf, dropDraft, guardDrafts, keepDraft } from './drafts.js';
 import { explain, failurePanel } from './explain.js';
 import { Failure } from './failure.js';
-import { BytesField, ExpiryField } from './fields.js';
+import { BytesField, ExpiryField, UNDECIDED } from './fields.js';
 import { grouped, size } from './format.js';
-import { indentedText, isJson } from './json.js';
+import { indentedText, jsonOf } from './json.js';
+import { keyLabel, tagged } from './labels.js';
 import * as write from './write.js';
 
 const dialog = byId('editor');
@@ -41,7 +44,7 @@ dialog.addEventListener('close', () => {
 guardDrafts(() => open?.isChanged() ?? false);
 
 /** The base for a key that does not exist. */
-const absent = (map, key) => ({ map, key, value: new Uint8Array(), revision: '0', expiresAtMs: 0 });
+const absent = (map, key) => ({ map, key, value: new Uint8Array(), revision: '0', expiresAtMs: '0' });
 
 /** Creates a new key, which may start with `prefix`. `done({ map, key, isRemoved })` is called once it is written. */
 export function create(map, prefix, done) {
@@ -76,14 +79,13 @@ export function expire({ map, key, expiresAtMs }, done) {
   show(el('form', { submit: (event) => submit(event, task), keydown: submitByKeys },
     el('h2', { id: 'editor-title' }, 'Change expiry'),
     mapNote({ map }),
-    el('p', { class: 'sheet-key' }, keyLabel(key).label),
+    keyLine(key),
     expiry.element, place, footer(submitter, close)));
   expiry.choice.focus();
 }
 
 /** Deletes an entry after a confirmation, if it still has this revision. */
 export function remove(entry, done) {
-  const { label } = keyLabel(entry.key);
   const { collection } = entry;
   const extent = collection ? `Redis ${collection.type} of length ${grouped(collection.length)}` : size(entry.valueBytes);
   const place = el('div', { class: 'sheet-state' });
@@ -103,7 +105,7 @@ export function remove(entry, done) {
   const content = el('form', { submit: (event) => submit(event, task) },
     el('h2', { id: 'editor-title' }, 'Delete this key?'),
     mapNote(entry),
-    el('p', { class: 'sheet-key' }, label),
+    keyLine(entry.key),
     el('p', { class: 'note' },
       `Revision ${grouped(entry.revision)}, ${extent}. It is deleted only if it has not changed.`),
     place, footer(submitter, close));
@@ -123,7 +125,7 @@ function openForm(base, done, fields = null) {
   const submitter = el('button', { type: 'submit', class: 'primary' }, isNew ? 'Create' : 'Save');
   const read = () => ({ key: key ? key.read() : base.key, value: value.read(), ttlMs: expiry.read() });
   const task = {
-    base, place, submitter, done, map: base.map, isRemoval: false, verb: isNew ? 'Create' : 'Save',
+    base, place, submitter, done, keyField: key, expiry, map: base.map, isRemoval: false, verb: isNew ? 'Create' : 'Save',
     fields: [key && key.input, value.input, expiry.choice, expiry.count, expiry.unit].filter(Boolean),
     typed: () => ({ key: key && key.draft(), value: value.draft(), expiry: expiry.draft() }),
     drop: () => dropDraft(base),
@@ -135,12 +137,17 @@ function openForm(base, done, fields = null) {
         return null;
       }
       Object.assign(task, wanted);
-      if (!isNew && !value.isChanged() && wanted.ttlMs !== write.UNCHANGED) return write.expire(base, wanted.ttlMs);
-      return write.put({ ...base, key: wanted.key }, wanted.value, wanted.ttlMs);
+      if (isNew || value.isChanged()) return write.put({ ...base, key: wanted.key }, wanted.value, wanted.ttlMs);
+      // A put would give the key a new revision, which is the fencing token of a lock.
+      if (wanted.ttlMs !== write.UNCHANGED) return write.expire(base, wanted.ttlMs);
+      return finish(task, 'Nothing was edited, so nothing was saved.');
     },
     onConflict: (current) => meet(task, base, current),
-    onExpiring: () => expiry.refuseToKeep(),
   };
+  task.fields.forEach((field) => field.addEventListener('input', () => {
+    task.isConfirmed = false;
+    place.querySelector('.question')?.remove();
+  }));
   const isChanged = () => [key, value, expiry].some((field) => field && field.isChanged());
   const leave = () => {
     if (isChanged()) {
@@ -154,7 +161,7 @@ function openForm(base, done, fields = null) {
   show(el('form', { submit: (event) => submit(event, task), keydown: submitByKeys },
     el('h2', { id: 'editor-title' }, isNew ? 'New key' : 'Edit key'),
     mapNote(base),
-    key ? key.element : el('p', { class: 'sheet-key' }, keyLabel(base.key).label),
+    key ? key.element : keyLine(base.key),
     value.element, expiry.element,
     !key && el('p', { class: 'note' }, `It is saved only if the key ${stands}.`),
     place, footer(submitter, leave, hint)),
@@ -171,13 +178,18 @@ function resume(base, done) {
     openForm(base, done);
     return;
   }
-  const { place } = openForm(draft.base, done, draft.fields);
+  const offer = ({ place }, text, label, act) => {
+    place.replaceChildren(el('p', { class: 'reminder', role: 'status' }, text, button(label, act, 'small')));
+  };
   const startOver = () => {
     dropDraft(draft.base);
     openForm(base, done);
   };
-  place.replaceChildren(el('p', { class: 'reminder', role: 'status' },
-    'This is your text from before, which is not saved.', button('Start over', startOver, 'small')));
+  const restore = () => {
+    offer(openForm(draft.base, done, draft.fields), 'This is your text from before, which is not saved.', 'Start over', startOver);
+  };
+  if (draft.isRejected) offer(openForm(base, done), 'Your text from before was not saved.', 'Restore it', restore);
+  else restore();
 }
 
 /** Whether the draft was saved after all, by a write with an unknown outcome. */
@@ -193,29 +205,65 @@ function remind(place) {
     'Your text is not saved yet. “Cancel” closes this and keeps the text.'));
 }
 
-/** Another client has changed the key first. `current`: the current entry; `null` if there is none. */
+/**
+ * Another client has changed the key first. `current`: the current entry; `null` if there is none. The text stays based
+ * on the revision that it came from, so that only the button for that can overwrite the other change.
+ */
 function meet(task, base, current) {
-  const entry = current ?? absent(task.map, task.key);
-  const isExpiryMet = task.ttlMs === write.UNCHANGED || (task.ttlMs === 0 && current?.expiresAtMs === 0);
+  const isExpiryMet = task.ttlMs === write.UNCHANGED || (task.ttlMs === 0 && current?.expiresAtMs === '0');
   if (current && isExpiryMet && isEqual(current.value, task.value)) {
     finish(task, `The key has this value already, since revision ${grouped(current.revision)}.`);
     return;
   }
   const fields = task.typed();
   task.drop();
-  const editFurther = () => openForm(entry, task.done, fields);
+  const editFurther = () => openForm(base, task.done, fields);
   show(conflict.onPut({
     seen: base, current, mine: task.value, isNew: base.revision === '0', editFurther,
     keep: () => {
       finish(task, current ? 'Your value was not written.' : 'The key stays deleted.');
-      keepDraft({ base: entry, fields });
+      keepDraft({ base: { ...base, key: task.key }, fields, isRejected: true });
     },
-    overwrite: () => {
-      editFurther();
-      dialog.querySelector('form').requestSubmit();
-    },
+    overwrite: () => overwrite(task, current, fields),
   }), { isChanged: () => true, escape: editFurther });
   conflict.scrollToDifference(dialog);
+}
+
+/** Saves the text over `current`. If that would remove an expiry which the user has not edited, it asks for one first. */
+function overwrite(task, current, fields) {
+  const isLost = current ? task.base.revision === '0' && current.expiresAtMs !== '0' : task.base.expiresAtMs !== '0';
+  const mustAsk = isLost && !task.expiry.isChanged();
+  const expiry = mustAsk ? { ...fields.expiry, choice: UNDECIDED } : fields.expiry;
+  const next = openForm(current ?? absent(task.map, task.key), task.done, { ...fields, expiry });
+  next.isConfirmed = task.isConfirmed || !current;
+  if (mustAsk) next.expiry.ask(current ? 'The existing key has an expiry.' : 'The key had an expiry.');
+  else dialog.querySelector('form').requestSubmit();
+}
+
+/** Asks whether to write what programs probably cannot read. */
+function question(task, doubts) {
+  const again = () => dialog.querySelector('form').requestSubmit();
+  const meant = task.keyField && doubts.find((doubt) => doubt.key)?.key;
+  const useMeant = () => {
+    task.keyField.write(meant);
+    again();
+  };
+  const confirm = () => {
+    task.isConfirmed = true;
+    again();
+  };
+  const back = () => {
+    task.place.replaceChildren();
+    task.fields[0].focus();
+  };
+  task.place.replaceChildren(el('div', { class: 'panel uncertain question', role: 'alert' },
+    doubts.flatMap(({ title, text }) => [el('p', { class: 'panel-title' }, title), el('p', {}, text)]),
+    el('p', { class: 'panel-applied' }, 'Programs that read this map may fail on it. Save it anyway?'),
+    el('div', { class: 'buttons' },
+      button('Keep editing', back, 'safe'),
+      meant && button(`Use the ${keyLabel(meant).tag ?? 'key'} ${keyLabel(meant).label}`, useMeant),
+      button(`${task.verb} anyway`, confirm, 'danger'))));
+  dialog.querySelector('.safe').focus();
 }
 
 async function submit(event, task) {
@@ -227,11 +275,16 @@ async function submit(event, task) {
   work = new AbortController();
   begin(task);
   try {
-    const answer = await asked.run({ signal: work.signal, waiting: (failure) => wait(task, failure) });
+    const { signal } = work;
+    const isChecked = asked.operation.put && !task.failed && !task.isConfirmed;
+    const doubts = isChecked ? await doubtsOf(task.base, task, signal) : [];
+    const answer = doubts.length > 0 || signal.aborted ? null : await asked.run({ signal, waiting: (failure) => wait(task, failure) });
+    if (answer?.current) await syncClusterTime();
     work = null;
     end(task);
-    if (answer.isExpiring) task.onExpiring();
-    else if (!answer.succeeded) task.onConflict(answer.current);
+    if (doubts.length > 0) question(task, doubts);
+    if (!answer) return;
+    if (!answer.succeeded) task.onConflict(answer.current);
     else if (task.isRemoval) finish(task, 'The key was deleted.');
     else if (asked.operation.extend) finish(task, 'The expiry was changed.');
     else finish(task, `Saved at revision ${grouped(answer.revision)}.`);
@@ -329,6 +382,8 @@ function show(content, { escape = close, isChanged = () => false } = {}) {
   dialog.querySelector('.safe')?.focus();
 }
 
+const keyLine = (key) => el('p', { class: 'sheet-key' }, tagged(keyLabel(key)));
+
 /** Names the map of an entry, unless it is the default one. */
 function mapNote({ map }) {
   return map ? el('p', { class: 'note sheet-map' }, 'In the map ', el('strong', {}, map)) : null;
@@ -346,8 +401,11 @@ function submitByKeys(event) {
 }
 
 function indent(field) {
-  if (field.spelling !== 'text' || !isJson(field.input.value)) {
-    field.complain('This is not valid JSON.');
+  const bytes = field.read();
+  if (!bytes) return;
+  const { kind, error } = jsonOf(bytes);
+  if (kind === null || field.spelling !== 'text') {
+    field.complain(kind === null ? `This is not valid JSON. ${error}.` : 'Only the encoding “text” can be formatted.');
     return;
   }
   field.input.value = indentedText(field.input.value);

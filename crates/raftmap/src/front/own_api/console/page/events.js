@@ -1,5 +1,6 @@
 // Finds events by comparing consecutive states of the cluster since the page was opened.
 
+import { forwardedScheme } from './call.js';
 import { listed, span, uptime } from './format.js';
 
 const EVENTS_MAX = 500;
@@ -23,7 +24,7 @@ let silentSince = 0;
 /** The last leader, and since when there is none. */
 let led = null;
 let leaderlessSince = 0;
-/** Since when each server has been unreachable. */
+/** The servers that are offline: `{ since, isDisconnected }`. */
 const away = new Map();
 
 /** Processes a new state from watch.js. */
@@ -31,21 +32,22 @@ export function see({ phase, since, view }) {
   if (phase === 'silent') {
     if (silentSince === 0 && before) {
       silentSince = since;
-      note('bad', `Server ${before.by}, which serves this page, does not respond.`);
+      note('bad', forwardedScheme
+        ? `This page has lost its connection to server ${before.by}.`
+        : `Server ${before.by}, which serves this page, does not respond.`);
     }
     return;
   }
   if (phase !== 'fine') return;
-  if (silentSince > 0) {
-    note('good', `Server ${view.by} responds again after ${span(Date.now() - silentSince)}.`);
-    silentSince = 0;
-  }
+  if (before && view.by !== before.by) note('done', `This page now uses server ${view.by} instead of server ${before.by}.`);
+  else if (silentSince > 0) note('good', `Server ${view.by} responds again after ${span(Date.now() - silentSince)}.`);
+  silentSince = 0;
   compareLeader(view);
   if (before) {
     compareOwn(view.own, before.own);
     compareMembers(view.members, new Map(before.members.map((member) => [member.id, member])));
   } else {
-    view.members.filter((member) => member.isAway).forEach((member) => away.set(member.id, Date.now() - member.awayMs));
+    view.members.filter((member) => member.isAway).forEach(keepAway);
   }
   before = view;
 }
@@ -90,27 +92,37 @@ function compareMembers(members, earlier) {
   }
 }
 
+function keepAway({ id, awayMs }) {
+  const { since = Date.now() - awayMs, isDisconnected = false } = away.get(id) ?? {};
+  away.set(id, { since, isDisconnected: isDisconnected || awayMs > 0 });
+}
+
 function compareMember(member, was) {
   const name = `Server ${member.id}`;
-  if (member.isAway && !was.isAway) {
-    away.set(member.id, Date.now() - member.awayMs);
-    note('bad', `${name} is offline.`);
-  } else if (was.isAway && !member.isAway) {
-    const since = away.get(member.id);
+  const absence = away.get(member.id);
+  if (member.isAway) {
+    if (!absence) note('bad', `${name} is offline.`);
+    keepAway(member);
+  } else if (absence && (absence.isDisconnected || member.log > 0)) {
+    // A server that hangs keeps its connections, so only a new connection or a response shows that it is back.
     away.delete(member.id);
-    note('good', since ? `${name} is back after ${span(Date.now() - since)}.` : `${name} is back.`);
+    note('good', `${name} is back after ${span(Date.now() - absence.since)}.`);
   }
   if (was.role === 'learner' && member.role === 'voter') note('good', `${name} has caught up and is a voter.`);
   if (member.address !== was.address) note('done', `${name} has the new client address ${member.address}.`);
   // Unknown values cause no events.
   if (!member.notes || !was.notes) return;
-  const [is, did] = [member.notes, was.notes].map((notes) => notes.map((entry) => entry.is));
-  for (const entry of member.notes.filter((entry) => entry.is !== 'learner' && !did.includes(entry.is))) {
-    note(entry.isBad ? 'bad' : 'done', `${name}, ${entry.is}: ${entry.why}.`);
-  }
-  for (const gone of did.filter((entry) => entry !== 'learner' && !is.includes(entry))) {
-    note('good', `${name}: no longer “${gone}”.`);
-  }
+  const [now, earlier] = [member, was].map(noteworthy);
+  const lacks = (notes) => (entry) => !notes.some((other) => other.is === entry.is);
+  for (const entry of now.filter(lacks(earlier))) note(entry.isBad ? 'bad' : 'done', `${name}, ${entry.is}: ${entry.why}.`);
+  // The problems of an offline server are unknown, not solved.
+  if (member.isAway) return;
+  for (const gone of earlier.filter(lacks(now))) note('good', `${name}: no longer “${gone.is}”.`);
+}
+
+/** Other events already say that a server is a learner or offline. Only a refusal adds something. */
+function noteworthy({ notes, isRefused }) {
+  return notes.filter(({ is }) => is !== 'learner' && (is !== 'no connection' || isRefused));
 }
 
 let failingSince = 0;

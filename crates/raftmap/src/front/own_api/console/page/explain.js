@@ -28,6 +28,7 @@ const TEXTS = {
   SCAN_LOST: ['The search was interrupted.', 'Search again.'],
   UNSUPPORTED: ['The server does not support this request.', 'Reload this page: it may be from another version.'],
   LOST: ['The server did not respond.', 'It may be offline. If it does not come back, use the console of another server.'],
+  RENEWED: ['The expiry of the key could not be kept.', 'Try again, or choose an expiry.'],
   STOPPED: ['You stopped waiting.', 'Read the key before you write again.'],
 };
 

@@ -20,11 +20,16 @@ const REFUSALS = {
   unimplemented: 'UNSUPPORTED',
 };
 
-/** A failed call. Its code is one of map.proto, or `LOST` or `STOPPED`. */
+/** A failed call. Its code is one of map.proto, or `LOST`, `STOPPED` or `RENEWED`. */
 export class Failure extends Error {
   constructor({ code, maybeApplied, reason, field = '', limit = 0, retryAfterMs = 0 }) {
     super(reason);
     Object.assign(this, { code, maybeApplied, reason, field, limit, retryAfterMs });
+  }
+
+  /** Whether the same read would fail again, until the user or an operator acts. */
+  get isLasting() {
+    return Object.values(REFUSALS).includes(this.code);
   }
 
   /** The connection failed, so it is unknown whether the server received the call. */
@@ -35,6 +40,11 @@ export class Failure extends Error {
   /** The caller has aborted the call. */
   static stopped() {
     return new Failure({ code: 'STOPPED', maybeApplied: true, reason: 'you stopped waiting for the response' });
+  }
+
+  /** Each attempt to keep a key's expiry has met a newer one. */
+  static renewed() {
+    return new Failure({ code: 'RENEWED', maybeApplied: false, reason: 'another client keeps changing the expiry' });
   }
 
   /** The server returned an HTTP error. */
@@ -50,6 +60,8 @@ export class Failure extends Error {
     if (bytes) return new Failure(read(bytes));
     const refusal = REFUSALS[error.code];
     const reason = error.message || `the response has status ${status}`;
+    // `raftmap console` or another proxy has reached no server.
+    if (status >= 502 && status <= 504) return Failure.lost(reason);
     return new Failure({ code: refusal ?? 'CODE_UNSPECIFIED', maybeApplied: !refusal, reason });
   }
 }

@@ -1,8 +1,8 @@
 // Form fields for a key: bytes in one of three encodings, and the expiry.
 
 import { decode, encode, isEqual, typedText } from './bytes.js';
+import { expiryText } from './cluster-time.js';
 import { el, setText } from './dom.js';
-import { span } from './format.js';
 import { UNCHANGED } from './write.js';
 
 const SPELLINGS = { text: 'text', hex: 'hex', base64: 'base64' };
@@ -12,6 +12,7 @@ export const MALFORMED = {
   hex: 'Enter hex as pairs of the digits 0 to 9 and a to f.',
   base64: 'This is not valid base64.',
 };
+export const UNDECIDED = 'undecided';
 const UNITS = { seconds: 1000, minutes: 60_000, hours: 3_600_000, days: 86_400_000 };
 
 /** A field for bytes. `lines`: its height, if it has several lines. `draft`: earlier input from `draft()`. */
@@ -81,14 +82,13 @@ export class BytesField {
 }
 
 /**
- * A field for the expiry of a key. `expiresAtMs`: the current expiry; 0 if it never expires; `null` for a new key.
- * `draft`: an earlier choice from `draft()`.
+ * A field for the expiry of a key. `expiresAtMs`: the current expiry; `'0'` if it never expires; `null` for a new key.
+ * `draft`: an earlier choice from `draft()`; with the choice `UNDECIDED`, the user has to make one.
  */
 export class ExpiryField {
   constructor(expiresAtMs, draft = null) {
-    const now = expiresAtMs === 0 ? 'never' : `in about ${span(Math.max(0, expiresAtMs - Date.now()))}`;
     this.choice = el('select', { id: 'expiry', change: () => this.follow() },
-      expiresAtMs !== null && el('option', { value: 'keep' }, `unchanged, ${now}`),
+      expiresAtMs !== null && el('option', { value: 'keep' }, `unchanged, ${expiryText(expiresAtMs)}`),
       el('option', { value: 'never' }, 'never'),
       el('option', { value: 'after' }, 'after …'));
     this.count = el('input', { type: 'number', min: 1, max: 999_999, value: 60, 'aria-label': 'Time until it expires' });
@@ -99,6 +99,7 @@ export class ExpiryField {
       el('div', { class: 'expiry' }, el('label', { for: 'expiry' }, 'Expires'), this.choice, this.count, this.unit), this.error);
     this.first = this.choice.value;
     if (draft) [this.count.value, this.unit.value] = [draft.count, draft.unit];
+    if (draft?.choice === UNDECIDED) this.choice.prepend(el('option', { value: UNDECIDED }, 'choose …'));
     if (draft && draft.choice !== 'keep') this.choice.value = draft.choice;
     this.follow();
   }
@@ -120,9 +121,9 @@ export class ExpiryField {
     setText(this.error, '');
   }
 
-  /** The previous lifetime of the key has ended. */
-  refuseToKeep() {
-    setText(this.error, 'Nothing was saved: the key is about to expire. Choose when it expires from now on.');
+  /** `why`: a sentence that says why no choice is obvious. */
+  ask(why = '') {
+    setText(this.error, `${why} Choose when the key expires.`.trim());
     this.choice.focus();
   }
 
@@ -132,6 +133,10 @@ export class ExpiryField {
    */
   read() {
     setText(this.error, '');
+    if (this.choice.value === UNDECIDED) {
+      this.ask();
+      return null;
+    }
     if (this.choice.value === 'never') return 0;
     if (this.choice.value === 'keep') return UNCHANGED;
     const count = Number(this.count.value);

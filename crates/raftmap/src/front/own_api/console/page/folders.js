@@ -27,13 +27,12 @@ export function folderOf(key, prefix) {
 }
 
 /**
- * Reads about `count` children of `prefix`, starting at the key `from`: `{ children, from }`. A child is `{ folder }`
+ * Reads about `count` children of `prefix`, from the key `from` up to `end`: `{ children, from }`. A child is `{ folder }`
  * or an `entry`. The returned `from` is the position to continue from; `null` at the end. `scan({ from, end, limit })`
  * returns a page of keys.
  */
-export async function childrenOf({ prefix, from, count, scan }) {
+export async function childrenOf({ prefix, from, end, count, scan }) {
   const children = [];
-  const end = endOfPrefix(prefix);
   const began = performance.now();
   let limit = Math.max(KEYS_FIRST, Math.min(KEYS_MANY, count));
   while (from) {

@@ -1,7 +1,20 @@
 // Formats JSON with indentation. Only whitespace changes: numbers keep all digits, and duplicate names are kept.
 
-const TOKEN = /"(?:[^"\\]|\\.)*"|[{}[\],:]|[^\s"{}[\],:]+/g;
+const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s"{}[\],:]+/g;
 const OPENING = { '{': '}', '[': ']' };
+/** Without a limit, the size of the indentation would grow with the square of the depth. */
+const INDENTS_MAX = 40;
+const UTF8 = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+
+/** `{ kind, error }`: the JSON type of a stored value, such as `object`; or `null`, and why it is not JSON. */
+export function jsonOf(bytes) {
+  try {
+    const value = JSON.parse(UTF8.decode(bytes));
+    return { kind: value === null ? 'null' : Array.isArray(value) ? 'array' : typeof value, error: '' };
+  } catch (error) {
+    return { kind: null, error: error instanceof SyntaxError ? error.message : 'Yours is not UTF-8' };
+  }
+}
 
 /** Whether the text is a JSON object or array. A single number or word is treated as text. */
 export function isJson(text) {
@@ -22,7 +35,7 @@ export function indented(text) {
   const tokens = text.match(TOKEN) ?? [];
   const parts = [];
   let depth = 0;
-  const line = () => parts.push({ kind: 'mark', text: `\n${'  '.repeat(depth)}` });
+  const line = () => parts.push({ kind: 'mark', text: `\n${'  '.repeat(Math.min(depth, INDENTS_MAX))}` });
   tokens.forEach((token, at) => {
     const following = tokens[at + 1];
     if (token in OPENING) {

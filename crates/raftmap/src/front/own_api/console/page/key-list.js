@@ -1,14 +1,33 @@
 // The list of keys and folders. Only visible rows are elements, so folders of any size can be scrolled. The list is a
 // single tab stop: it has the focus, and marks the active row.
 
-import { keyLabel } from './bytes.js';
+import { commonEnds } from './diff.js';
 import { el, setAttribute } from './dom.js';
 import { isSameRow } from './key-tree.js';
+import { storedLabel } from './labels.js';
+import { typedLabel } from './tuples.js';
 
 /** The number of rows to draw, and of children to read, beyond the visible ones. */
 const MARGIN = 12;
 /** The maximum indentation, which leaves room for names. */
 const INDENTS_MAX = 8;
+/** How much of a name's beginning always stays in sight, and how much stays before its first difference. */
+const HEAD_LEAST = 12;
+const LEAD_IN = 8;
+
+function labelOf({ rest, entry, name, bytes }) {
+  if (rest) return { label: rest.failure ? 'Not loaded' : 'Loading', tag: null };
+  return (entry && typedLabel(bytes)) ?? storedLabel(name);
+}
+
+/** If a name is too long, the part that it shares with its neighbors is cut first, so that the rows differ. */
+function nameParts(label, neighbors) {
+  const letters = [...label];
+  const shared = Math.max(0, ...neighbors.map((row) => commonEnds(letters, [...labelOf(row).label])[0]));
+  const split = shared - LEAD_IN;
+  if (split < HEAD_LEAST) return [el('span', {}, label)];
+  return [el('span', {}, letters.slice(0, split).join('')), el('span', { class: 'key-tail' }, letters.slice(split).join(''))];
+}
 
 export class KeyList {
   /** `choose(row)`: a key or folder was selected. `more(folder)`: further children of it will soon be visible. */
@@ -101,15 +120,16 @@ export class KeyList {
   item(row, at) {
     const { folder, entry, rest } = row;
     const isOpen = folder && String(folder.isOpen);
-    const { label, isText } = rest ? { label: rest.failure ? 'Not loaded' : 'Loading', isText: true } : keyLabel(row.name);
+    const { label, tag } = labelOf(row);
+    const neighbors = [this.rows[at - 1], this.rows[at + 1]].filter(Boolean);
     const item = el('li', {
       id: `key-${at}`, class: `key${at === this.at ? ' meant' : ''}${rest ? ' rest' : ''}`, role: 'treeitem', 'data-at': at,
       'aria-level': row.depth + 1, 'aria-posinset': row.place, 'aria-setsize': row.count, 'aria-expanded': isOpen,
       'aria-selected': String(this.isChosen(row)), title: rest ? null : label,
     },
     folder && el('span', { class: 'fold', 'aria-hidden': 'true' }),
-    el('span', { class: 'key-name' }, label),
-    !isText && el('span', { class: 'tag' }, 'hex'),
+    el('span', { class: 'key-name' }, nameParts(label, neighbors)),
+    tag && el('span', { class: 'tag' }, tag),
     entry?.expiresAtMs > 0 && el('span', { class: 'tag' }, 'expires'));
     // The content security policy forbids style attributes.
     item.style.setProperty('--depth', Math.min(row.depth, INDENTS_MAX));

@@ -1,6 +1,6 @@
 // The tree of keys and folders as far as it was read, and its visible rows.
 
-import { isEqual, startsWith, toHex } from './bytes.js';
+import { endOfPrefix, isEqual, startsWith, toHex } from './bytes.js';
 import { childrenOf, folderOf } from './folders.js';
 
 /** The number of children to read at first. It increases with each request. */
@@ -9,16 +9,16 @@ const COUNT_MAX = 1000;
 
 /** A folder, or the root of the search. */
 class Folder {
-  constructor(prefix, depth) {
-    Object.assign(this, { prefix, depth, isOpen: false, children: [], from: prefix, isLoading: false, failure: null });
+  constructor(prefix, depth, end = endOfPrefix(prefix)) {
+    Object.assign(this, { prefix, end, depth, isOpen: false, children: [], from: prefix, isLoading: false, failure: null });
   }
 }
 
 export class KeyTree {
-  /** `scan` reads a page of keys: see folders.js. */
-  constructor(prefix, scan) {
+  /** `scan` reads a page of keys: see folders.js. With `end`, the tree has only the keys before it. */
+  constructor({ prefix, end }, scan) {
     this.scan = scan;
-    this.root = new Folder(prefix, 0);
+    this.root = new Folder(prefix, 0, end);
     this.root.isOpen = true;
     /** Increases with each change of the tree. */
     this.changes = 0;
@@ -29,7 +29,7 @@ export class KeyTree {
     if (folder.isLoading || !folder.from) return;
     folder.isLoading = true;
     try {
-      const { children, from } = await childrenOf({ prefix: folder.prefix, from: folder.from, count, scan: this.scan });
+      const { children, from } = await childrenOf({ prefix: folder.prefix, from: folder.from, end: folder.end, count, scan: this.scan });
       for (const child of children) {
         folder.children.push(child.folder ? new Folder(child.folder, folder.depth + 1) : child.entry);
       }

@@ -1,7 +1,7 @@
 // The key browser: a map, a search by prefix, a tree of folders, and the selected key.
 
 import { decode, isEqual, toHex, typedText, utf8 } from './bytes.js';
-import { includes, nextChange } from './changes.js';
+import { POLL_MS, nextChange, pause } from './changes.js';
 import { button, byId, setAttribute, setText } from './dom.js';
 import * as editor from './editor.js';
 import * as entryView from './entry-view.js';
@@ -11,9 +11,10 @@ import { MALFORMED } from './fields.js';
 import { counted } from './format.js';
 import { KeyList } from './key-list.js';
 import { KeyTree, isFolder } from './key-tree.js';
-import { isWritable, scanner } from './map.js';
+import { isEtcd, isWritable, scanner } from './map.js';
 import * as mapChooser from './map-chooser.js';
 import { current, go, onRoute, toKeys } from './route.js';
+import { tupleRanges } from './tuples.js';
 
 /** Delay after typing before the search starts. */
 const TYPING_MS = 180;
@@ -24,6 +25,8 @@ const REFRESH_MS = 1000;
 const shown = { map: '', prefix: '', encoding: 'text', tree: null, reads: null, chosen: null };
 /** Aborts the running search. Earlier results remain usable until it has finished. */
 let search = null;
+/** Aborts the wait for the next refresh. */
+let waiting = null;
 let typing = 0;
 let list = null;
 
@@ -137,13 +140,19 @@ function complain(text) {
   setAttribute(byId('prefix'), 'aria-invalid', text !== '');
 }
 
-/** `isOther`: the map or the prefix has changed. Otherwise, the same folders stay open. */
-async function load({ isOther = false } = {}) {
+/**
+ * `isOther`: the map or the prefix has changed. Otherwise, the same folders stay open. `isQuiet`: the user has not asked
+ * for this, so only its result shows.
+ */
+async function load({ isOther = false, isQuiet = false } = {}) {
   search?.abort();
+  waiting?.abort();
   search = null;
   const prefix = decode(shown.prefix, shown.encoding);
-  byId('keys-failure').replaceChildren();
-  complain(faultOf(shown));
+  if (!isQuiet) {
+    byId('keys-failure').replaceChildren();
+    complain(faultOf(shown));
+  }
   if (!prefix) {
     byId('keys').removeAttribute('aria-busy');
     replace(null, null);
@@ -152,23 +161,45 @@ async function load({ isOther = false } = {}) {
   const reads = new AbortController();
   const { signal } = reads;
   search = reads;
-  const tree = new KeyTree(prefix, scanner(shown.map, { isStale: isStale(), signal }));
-  byId('keys').setAttribute('aria-busy', 'true');
-  const isDone = await attempt(signal, async () => {
+  const scan = scanner(shown.map, { isStale: isStale(), signal });
+  let tree = new KeyTree({ prefix }, scan);
+  if (!isQuiet) byId('keys').setAttribute('aria-busy', 'true');
+  const failure = await attempt(signal, async () => {
+    const range = await meantRange(tree);
+    if (range) tree = new KeyTree(range, scan);
     if (isOther || !shown.tree) await tree.load(tree.root);
     else await catchUp(tree, shown.tree);
-    if (shown.chosen) await tree.reveal(shown.chosen);
+    if (shown.chosen && !isQuiet) await tree.reveal(shown.chosen);
   });
   if (signal.aborted) return;
   search = null;
   byId('keys').removeAttribute('aria-busy');
-  if (isDone || isOther) {
-    replace(tree, reads);
-    return;
+  if (!failure) byId('keys-failure').replaceChildren();
+  if (!failure || isOther) replace(tree, reads);
+  else {
+    // The previous state is still valid, and is continued here.
+    if (shown.tree) shown.tree.scan = tree.scan;
+    draw();
   }
-  // The previous state is still valid, and is continued here.
-  if (shown.tree) shown.tree.scan = tree.scan;
-  draw();
+  if (!failure?.isLasting) refresh(failure ? null : tree);
+}
+
+/**
+ * The range for a search such as `["hall",600]` or `7`: the keys of a typed map, unless a key begins with this very
+ * text. `null` for other searches.
+ */
+async function meantRange({ root, scan }) {
+  const ranges = shown.encoding === 'text' ? tupleRanges(shown.prefix) : [];
+  if (ranges.length === 0) return null;
+  let readable = null;
+  for (const range of [root, ...ranges]) {
+    // A user may be allowed to read only some of them.
+    const page = await scan({ from: range.prefix, end: range.end, limit: 1 })
+      .catch((failure) => (failure.code === 'DENIED' ? null : Promise.reject(failure)));
+    if (page?.entries.length > 0) return range;
+    if (page) readable ??= range;
+  }
+  return readable;
 }
 
 /** Brings a tree to the state of the visible one, which may change meanwhile. */
@@ -183,38 +214,37 @@ function replace(tree, reads) {
   shown.reads?.abort();
   Object.assign(shown, { tree, reads });
   draw();
-  if (tree && !isStale()) refresh(tree, reads.signal);
 }
 
-/** Refreshes the results once they have changed. */
-async function refresh(tree, signal) {
+/** Reads the keys again once they may have changed. `tree`: the result of the last read; `null` if that has failed. */
+async function refresh(tree) {
+  waiting = new AbortController();
+  const { signal } = waiting;
   const earliest = performance.now() + REFRESH_MS;
-  const keys = await nextChange({ map: shown.map, prefix: tree.root.prefix, revision: tree.scan.since(), signal });
-  if (keys === null) return;
-  await new Promise((done) => setTimeout(done, earliest - performance.now()));
-  if (signal.aborted || search) return;
-  const { chosen } = shown;
-  if (chosen && (keys.length === 0 || includes(keys, chosen))) entryView.show(shown.map, chosen);
-  await load();
+  // An empty result of a search for a tuple depends on several ranges.
+  const isWatched = tree && !isStale() && !isEtcd(shown.map) && (tree.root.children.length > 0 || tupleRanges(shown.prefix).length === 0);
+  if (isWatched) await nextChange({ map: shown.map, start: tree.root.prefix, end: tree.root.end, revision: tree.scan.since(), signal });
+  await pause(isWatched ? earliest - performance.now() : POLL_MS);
+  if (!signal.aborted) await load({ isQuiet: true });
 }
 
-/** Reads keys for the list. Returns whether it succeeded; shows an error otherwise. */
+/** Reads keys for the list. Shows and returns the failure, if any. */
 async function attempt(signal, read) {
   try {
     await read();
-    return true;
+    return null;
   } catch (failure) {
     if (!(failure instanceof Failure)) throw failure;
     if (!signal.aborted) refuse(failure);
-    return false;
+    return failure;
   }
 }
 
 function refuse(failure) {
+  // The same panel is kept, since the user may be clicking on it.
+  if (byId('keys-failure').querySelector('.tag')?.textContent === failure.code) return;
   const actions = [button('Try again', () => load())];
-  if (!isStale() && !['DENIED', 'UNAUTHENTICATED', 'INVALID', 'TOO_LARGE'].includes(failure.code)) {
-    actions.push(button('Read only from this server', readHere));
-  }
+  if (!isStale() && !failure.isLasting) actions.push(button('Read only from this server', readHere));
   const note = failure.code === 'DENIED' ? 'If you have access to some keys only, choose their map and search for their prefix.' : '';
   byId('keys-failure').replaceChildren(failurePanel(failure, { actions, note }));
 }

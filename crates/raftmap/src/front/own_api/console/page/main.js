@@ -1,5 +1,6 @@
 // Assembles the page: a watch for the cluster's state, and the views that show it.
 
+import { forwardedScheme } from './call.js';
 import * as clusterView from './cluster-view.js';
 import { consoleOf } from './cluster.js';
 import { byId, el, setAttribute, setText } from './dom.js';
@@ -47,13 +48,14 @@ function drawNow() {
 
 /** If the server of this page is down, its last list of members shows where the others are. */
 function drawBanner() {
-  const { phase, since, view, seenAt } = watch.state;
+  const { phase, since, view, seenAt, failure } = watch.state;
   const isSilent = phase === 'silent' && view !== null;
   byId('banner').hidden = !isSilent;
   if (!isSilent) return;
   const silence = span(Date.now() - since);
-  setText(byId('banner-text'),
-    `Server ${view.by}, which serves this page, has not responded for ${silence}. This page shows its state at ${clock(seenAt)}.`);
+  setText(byId('banner-text'), forwardedScheme
+    ? `This page has reached no server for ${silence}: ${failure.reason}. It shows the state at ${clock(seenAt)}.`
+    : `Server ${view.by}, which serves this page, has not responded for ${silence}. This page shows its state at ${clock(seenAt)}.`);
   const others = view.members.filter((member) => !member.isOwn && consoleOf(member.address));
   const says = others.map((member) => member.address).join();
   if (byId('banner-others').dataset.says === says) return;

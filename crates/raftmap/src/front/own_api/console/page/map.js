@@ -1,7 +1,8 @@
 // Reads from a map.
 
 import { call } from './call.js';
-import { fromBase64, toBase64 } from './bytes.js';
+import { fromBase64, next, toBase64 } from './bytes.js';
+import { syncClusterTime } from './cluster-time.js';
 import { collectionOf } from './collections.js';
 
 /** How long after a linearizable read the server's state is considered recent enough for further reads. */
@@ -34,8 +35,16 @@ export async function get(map, key, { isStale, signal, timeoutMs }) {
   return results[0]?.entry ? entryOf(map, results[0].entry) : null;
 }
 
-/** Only etcd clients change the map `etcd`. */
-export const isWritable = (map) => map !== 'etcd';
+/** An entry without its value, or `null` if the key does not exist. */
+export async function probe(map, key, options) {
+  const { entries } = await scanner(map, options)({ from: key, end: next(key), limit: 1 });
+  return entries[0] ?? null;
+}
+
+/** The API neither changes nor watches the map `etcd`, and does not report its leases. */
+export const isEtcd = (map) => map === 'etcd';
+
+export const isWritable = (map) => !isEtcd(map);
 
 /**
  * Like `get`, in bounded size: if the entry `isTooLarge` for a put, its value can be the beginning of `valueBytes` bytes.
@@ -46,6 +55,8 @@ export async function preview(map, key, { isStale, signal }) {
     .catch((failure) => (failure.code === 'UNSUPPORTED' ? null : Promise.reject(failure)));
   if (!answer) return described(await get(map, key, { isStale, signal }), signal);
   if (!answer.entry) return null;
+  // Cluster time needs a majority, for which a stale read must not wait.
+  if (answer.entry.expiresAtMs && !isStale) await syncClusterTime();
   return described({
     ...entryOf(map, answer.entry),
     valueBytes: Number(answer.valueBytes ?? 0),
@@ -62,22 +73,22 @@ export async function described(entry, signal) {
   return { ...entry, collection: collectionOf(answer) };
 }
 
-/** One line for each of the first items of a collection. Its elements can refer to others, so it reads up to twice. */
+/** The collection with the lines of its first items. Its elements can refer to others, so it reads up to twice. */
 export async function itemsOf({ map, key, value, collection, hasElements }, { isStale }) {
-  let { lines, ranges } = collection;
+  let known = collection;
   const elements = [];
-  for (let reads = 0; hasElements && ranges && reads < 2; reads += 1) {
-    const read = await call('LargeKeys/Preview', { map, key: toBase64(key), elements: ranges, ...consistency(isStale) }, {});
+  for (let reads = 0; hasElements && known.ranges && reads < 2; reads += 1) {
+    const read = await call('LargeKeys/Preview', { map, key: toBase64(key), elements: known.ranges, ...consistency(isStale) }, {});
     elements.push(...read.elements ?? []);
-    ({ lines, ranges } = collectionOf(await call('Collections/Decode', { value: toBase64(value), elements }, {})));
+    known = collectionOf(await call('Collections/Decode', { value: toBase64(value), elements }, {}));
   }
-  return lines;
+  return known;
 }
 
-/** Decodes an entry of map.proto. Its revision remains a string to keep all digits. */
+/** Decodes an entry of map.proto. Its revision and expiry remain strings, to keep all digits. */
 export function entryOf(map, { key = '', value = '', revision = '0', expiresAtMs = '0' }) {
   const bytes = fromBase64(value);
-  return { map, key: fromBase64(key), value: bytes, valueBytes: bytes.length, revision, expiresAtMs: Number(expiresAtMs) };
+  return { map, key: fromBase64(key), value: bytes, valueBytes: bytes.length, revision, expiresAtMs };
 }
 
 const consistency = (isStale) => (isStale ? { consistency: 'STALE' } : {});

@@ -19,7 +19,7 @@ export function start(shown) {
   byId('sign-in-cancel').addEventListener('click', () => ask(false));
   byId('sign-out').addEventListener('click', () => user.change(''));
   if (user.isAfterEnd) setText(byId('sign-in-error'), 'Your token is no longer valid.');
-  onUnauthenticated(lookNow);
+  onUnauthenticated(() => state.phase !== 'unauthenticated' && lookNow());
   onStatus(draw);
   draw();
 }

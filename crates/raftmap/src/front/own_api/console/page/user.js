@@ -10,16 +10,17 @@ const ENDED = 'raftmap-ended';
 /**
  * `raftmap console` and `raftmap dev` open the local console with a token in the URL. It is removed from the URL and
  * from the history immediately. Servers with TLS accept no token in the URL, because a link could sign the user in as
- * someone else.
+ * someone else. Returns whether the token is a new one.
  */
 function takeFromAddress() {
   const given = location.protocol === 'http:' ? /^#token=([\x21-\x7e]+)$/.exec(location.hash) : null;
-  if (!given) return;
+  if (!given) return false;
   history.replaceState(null, '', location.pathname);
-  if (sessionStorage.getItem(TOKEN) === given[1]) return;
+  if (sessionStorage.getItem(TOKEN) === given[1]) return false;
   sessionStorage.setItem(TOKEN, given[1]);
   sessionStorage.removeItem(SEEN);
   sessionStorage.setItem(VISIT, String(Number(sessionStorage.getItem(VISIT) ?? 0) + 1));
+  return true;
 }
 takeFromAddress();
 
@@ -39,7 +40,7 @@ let isSeen = sessionStorage.getItem(SEEN) !== null;
 
 /** The server has accepted this user. */
 export function seen() {
-  if (isSeen) return;
+  if (isSeen || isOver) return;
   isSeen = true;
   sessionStorage.setItem(SEEN, 'yes');
 }
@@ -63,11 +64,18 @@ export function change(text) {
 
 /** The server rejects this user. If it accepted the user before, the page is reloaded. */
 export function refused() {
-  if (!hasToken() && !isSeen) return;
+  if (isOver || (!hasToken() && !isSeen)) return;
   // An invalid token is not sent again, because servers count refusals.
   if (hasToken()) sessionStorage.setItem(ENDED, 'yes');
   change('');
 }
+
+// An address that is pasted into this tab differs only in its fragment, so the browser does not load the page again.
+addEventListener('popstate', () => {
+  if (!takeFromAddress()) return;
+  isOver = true;
+  location.reload();
+});
 
 // Browsers may keep a page with all of its contents, and restore it for the back button.
 addEventListener('pagehide', () => {

@@ -7,6 +7,8 @@ import { Failure } from './failure.js';
 const EVERY_MS = 1000;
 const TIMEOUT_MS = 2500;
 const PAUSE_MAX_MS = 5000;
+/** Servers count refusals, and a sign-in reloads the page anyway. */
+const SIGNED_OUT_MS = 30_000;
 const SUMMARY_EVERY_MS = 5000;
 
 /** The period that the graphs cover. */
@@ -39,7 +41,8 @@ export async function start() {
   for (;;) {
     const began = performance.now();
     await look();
-    const interval = Math.min(PAUSE_MAX_MS, EVERY_MS * 2 ** Math.max(0, failures - 1));
+    const backoff = Math.min(PAUSE_MAX_MS, EVERY_MS * 2 ** Math.max(0, failures - 1));
+    const interval = state.phase === 'unauthenticated' ? SIGNED_OUT_MS : backoff;
     const pause = Math.max(EVERY_MS / 4, interval - (performance.now() - began));
     state.retryAt = failures > 0 ? Date.now() + pause : 0;
     listeners.forEach((listener) => listener(state));

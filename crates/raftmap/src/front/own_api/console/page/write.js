@@ -5,7 +5,7 @@
 import { call } from './call.js';
 import { Failure } from './failure.js';
 import { toBase64 } from './bytes.js';
-import { described, entryOf, get, preview } from './map.js';
+import { described, entryOf, preview } from './map.js';
 
 const ATTEMPT_MS = 5000;
 /** The servers rewrite a large value with its new expiry. */
@@ -17,8 +17,6 @@ const PAUSE_MAX_MS = 2000;
 
 /** Used in place of a TTL: the key keeps its expiry. */
 export const UNCHANGED = 'unchanged';
-/** With a shorter TTL, the key might expire before the user sees that it was written. */
-const TTL_LEAST_MS = 1000;
 
 /** Failures after which a retry may succeed. */
 const PASSING = new Set([
@@ -33,10 +31,10 @@ let session = null;
  * Sets `key` in `map`, if its revision still equals `revision`; `'0'` means that it must not exist. `ttlMs` can be
  * `UNCHANGED` for an existing key.
  */
-export function put({ map, key, revision }, value, ttlMs = 0) {
+export function put({ map, key, revision, expiresAtMs }, value, ttlMs = 0) {
   const isKept = ttlMs === UNCHANGED;
   const entry = { key: toBase64(key), value: toBase64(value), ttlMs: isKept ? '0' : String(ttlMs) };
-  return new Write({ map, key, revision }, { put: entry }, isKept);
+  return new Write({ map, key, revision }, { put: entry }, isKept ? expiresAtMs : null);
 }
 
 /** Deletes `key` in `map`, if its revision still equals `revision`. */
@@ -53,14 +51,9 @@ export function expire({ map, key, revision }, ttlMs) {
 
 /** A write, from the first attempt to its result. */
 class Write {
-  constructor({ map, key, revision }, operation, keepsExpiry = false) {
-    Object.assign(this, { map, key, revision, operation, keepsExpiry });
-    this.request = {
-      map,
-      conditions: [{ key: toBase64(key), ...(revision ? { revision } : { exists: true }) }],
-      then: [operation],
-      otherwise: [{ get: toBase64(key) }],
-    };
+  /** `keptExpiry`: the expiry that a put must keep, as last seen. */
+  constructor({ map, key, revision }, operation, keptExpiry = null) {
+    Object.assign(this, { map, key, revision, operation, keptExpiry });
     this.tag = null;
     /** Whether an attempt so far may have been applied. */
     this.maybeApplied = false;
@@ -68,14 +61,18 @@ class Write {
 
   /**
    * Retries the write until it succeeds, cannot succeed, or takes too long. It can be called again after a failure.
-   * Returns `{ succeeded, revision, current }`, where `current` is the conflicting entry, or `null`. With `isExpiring`,
-   * nothing was written, because the key has no lifetime left to keep. `waiting(failure)` is called before each retry.
+   * Returns `{ succeeded, revision, current }`, where `current` is the conflicting entry, or `null`.
+   * `waiting(failure)` is called before each retry.
    */
   async run({ signal, waiting = () => {} } = {}) {
     const deadline = performance.now() + PATIENCE_MS;
     for (let attempt = 0; ; attempt += 1) {
       try {
-        return await this.attempt(signal);
+        const answer = await this.attempt(signal);
+        if (answer.succeeded || this.keptExpiry === null || answer.current?.revision !== this.revision) return answer;
+        // Only the expiry has changed, as when a lease is renewed. Nothing was written, so this starts a new write.
+        Object.assign(this, { keptExpiry: answer.current.expiresAtMs, tag: null, maybeApplied: false });
+        if (performance.now() > deadline) throw Failure.renewed();
       } catch (failure) {
         if (!(failure instanceof Failure)) throw failure;
         const isNew = this.isOfNewSession(failure);
@@ -91,11 +88,6 @@ class Write {
 
   async attempt(signal) {
     this.tag ??= await nextTag(signal);
-    // A write that may have been applied must not change.
-    if (this.keepsExpiry && !this.maybeApplied) {
-      const refusal = await this.takeExpiry(signal);
-      if (refusal) return refusal;
-    }
     const options = { timeoutMs: ATTEMPT_MS, signal };
     const answer = await this.send(options).catch((failure) => {
       // A write in an unknown session is not applied, but an earlier attempt may have been.
@@ -109,14 +101,24 @@ class Write {
     };
   }
 
+  request() {
+    const { map, revision, operation, keptExpiry } = this;
+    const key = toBase64(this.key);
+    const [conditions, then] = [[{ key, ...(revision ? { revision } : { exists: true }) }], [operation]];
+    // A new expiry keeps the revision, so it needs a condition of its own.
+    if (keptExpiry !== null) conditions.push({ key, expiresAtMs: keptExpiry });
+    // A put removes the expiry.
+    if (keptExpiry !== null && keptExpiry !== '0') then.push({ expireAt: { key, timeMs: keptExpiry } });
+    return { map, conditions, then };
+  }
+
   async send(options) {
     try {
-      return await call('Map/Txn', { ...this.request, session: this.tag }, options);
+      return await call('Map/Txn', { ...this.request(), otherwise: [{ get: toBase64(this.key) }], session: this.tag }, options);
     } catch (failure) {
       if (failure.code !== 'TOO_LARGE' || this.operation.put) throw failure;
       // The value does not fit into the response. Deleting it and setting its expiry are safe to repeat without a session.
-      const { map, conditions, then } = this.request;
-      return call('LargeKeys/Commit', { map, conditions, then }, { ...options, timeoutMs: LARGE_ATTEMPT_MS });
+      return call('LargeKeys/Commit', this.request(), { ...options, timeoutMs: LARGE_ATTEMPT_MS });
     }
   }
 
@@ -124,20 +126,6 @@ class Write {
   conflictOf({ results }, signal) {
     if (!results) return preview(this.map, this.key, { isStale: false, signal });
     return results[0]?.entry ? described(entryOf(this.map, results[0].entry), signal) : null;
-  }
-
-  /**
-   * Renewing a key does not change its revision, so only a read shows its current lifetime. Returns a result if that
-   * ends the write.
-   */
-  async takeExpiry(signal) {
-    const current = await get(this.map, this.key, { isStale: false, signal });
-    if (current?.revision !== this.revision) return { succeeded: false, revision: '0', current: await described(current, signal) };
-    const isForEver = current.expiresAtMs === 0;
-    const leftMs = current.expiresAtMs - Date.now();
-    if (!isForEver && leftMs < TTL_LEAST_MS) return { succeeded: false, revision: '0', current, isExpiring: true };
-    this.operation.put.ttlMs = isForEver ? '0' : String(leftMs);
-    return null;
   }
 
   /**
