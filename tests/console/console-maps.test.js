@@ -14,7 +14,7 @@ const ANN = Buffer.from('ann').toString('base64url');
 const tokenOf = (user) => JSON.parse(execFileSync(process.env.RAFTMAP_BIN, ['token', user, '--json'], { encoding: 'utf8' }));
 
 test('the maps of the console', async (context) => {
-  const [admin, clerk] = [tokenOf('app'), tokenOf('clerk')];
+  const [admin, clerk, tenant] = ['app', 'clerk', 'tenant'].map(tokenOf);
   const flags = async (folder) => {
     await writeFile(`${folder}/users.toml`, `
 [roles.all]
@@ -23,6 +23,11 @@ write = [""]
 maps."*" = { read = [""], write = [""] }
 [roles.carts]
 maps.carts = { read = [""], write = [] }
+[roles.hall]
+maps.bookings = { read = ["hall "], write = ["hall "] }
+[users.tenant]
+roles = ["hall"]
+tokens = ["${tenant.hash}"]
 [users.app]
 roles = ["all"]
 tokens = ["${admin.hash}"]
@@ -150,4 +155,19 @@ tokens = ["${clerk.hash}"]
     await shows('#keys-failure', 'You do not have permission');
     await lists();
   }, clerk);
+
+  await part('a user with a part of a map finds its tuples, and is asked about a wrong one', async () => {
+    for (const key of ['["hall",600]', '["loft",600]']) await cluster.command('put', '--map', 'bookings', '--tuple-keys', key, '1');
+    await openByName('bookings');
+    await page.fill('#prefix', '["hall"]');
+    await lists('["hall",600]');
+    await press('New key');
+    await page.fill('#editor-key', 'hall 780');
+    await page.fill('#editor-value', '2');
+    await press('Create');
+    await press('Use the tuple ["hall",780]');
+    await lists('["hall",600]', '["hall",780]');
+    await put('bookings', 'hall 00000000000000000780', '3');
+    await shows('#value', '3');
+  }, tenant);
 });

@@ -24,14 +24,14 @@ const SLASH = 47;
 
 /**
  * Compares a write with the value that it replaces, or a new key with its neighbors.
- * @param {{ map: string, revision: string, value: Uint8Array, prefix?: Uint8Array }} base
+ * @param {{ map: string, revision: string, value: Uint8Array, listed?: Uint8Array }} base
  * @param {{ key: Uint8Array, value: Uint8Array }} write
  * @param {AbortSignal} signal
  * @returns {Promise<Doubt[]>}
  */
 export async function doubtsOf(base, { key, value }, signal) {
   if (base.revision !== '0') return valueDoubts(value, [base.value], 'The stored value is');
-  const keys = await neighbors(base.map, key, base.prefix, signal);
+  const keys = await neighbors(base.map, key, base.listed, signal);
   const read = keys.slice(0, VALUES_COMPARED).map((other) => preview(base.map, other, { isStale: true, signal }).catch(unread));
   const values = (await Promise.all(read)).flatMap((entry) => (entry && !entry.isTooLarge ? [entry.value] : []));
   return [...keyDoubts(key, keys), ...valueDoubts(value, values, 'Other values of this map are')];

@@ -46,9 +46,12 @@ guardDrafts(() => open?.isChanged() ?? false);
 /** The base for a key that does not exist. */
 const absent = (map, key) => ({ map, key, value: new Uint8Array(), revision: '0', expiresAtMs: '0' });
 
-/** Creates a new key, which may start with `prefix`. `done({ map, key, isRemoved })` is called once it is written. */
-export function create(map, prefix, done) {
-  resume({ ...absent(map, null), prefix }, done);
+/**
+ * Creates a new key, which may start with `prefix`. `listed`: the stored prefix of the keys in the list.
+ * `done({ map, key, isRemoved })` is called once it is written.
+ */
+export function create(map, prefix, listed, done) {
+  resume({ ...absent(map, null), prefix, listed }, done);
 }
 
 /** Creates this key, if it still does not exist. */

@@ -65,7 +65,7 @@ export function reload() {
 export function create() {
   if (!isWritable(shown.map)) return;
   const prefix = decode(shown.prefix, shown.encoding);
-  editor.create(shown.map, prefix ?? new Uint8Array(), changed);
+  editor.create(shown.map, prefix ?? new Uint8Array(), shown.tree?.root.prefix, changed);
 }
 
 /** The URL of the last search. */
