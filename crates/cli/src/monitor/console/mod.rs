@@ -2,6 +2,7 @@
 
 mod guard;
 mod proxy;
+mod upstream;
 
 use std::io::Write;
 use std::process::{Command, Stdio};
@@ -25,7 +26,7 @@ Examples:
 /// Open the web console of the cluster in a browser
 ///
 /// Opens a port on the loopback interface, and passes on what the browser sends to the cluster, with the certificate or token of this
-/// command. The browser needs no certificate of its own. Runs until you press Ctrl-C.
+/// command. The browser needs no certificate of its own. If a server fails, another member takes its place. Runs until you press Ctrl-C.
 ///
 /// The printed address contains a random token. With this token, every program on this machine can use the cluster as you can.
 #[derive(Args)]

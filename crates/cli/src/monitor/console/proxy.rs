@@ -5,7 +5,6 @@ use std::convert::Infallible;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,13 +18,14 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use raftmap::api::collections::decode;
 use raftmap::front::console_page;
-use raftmap_client::{Client, HttpConnection, Security, explain_certificate_dates};
+use raftmap_client::Security;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Mutex, OnceCell, OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::guard::{self, Refusal};
+use super::upstream::Upstream;
 use crate::exit::Failure;
 
 /// Further connections wait: in `raftmap dev`, they would take the open files of the server. A browser opens six.
@@ -36,8 +36,8 @@ const REQUEST_BYTES_MAX: usize = 96 << 20;
 /// The timeout for reading the headers of a request. Browsers send them without delay.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a server may take to say which cluster it belongs to.
-const IDENTITY_TIMEOUT: Duration = Duration::from_secs(2);
+/// Tells the page that its calls are forwarded, and how to link to the servers' own consoles.
+const SCHEME_HEADER: &str = "raftmap-server-scheme";
 
 /// The open port. It closes when this is dropped.
 pub(crate) struct ConsoleProxy {
@@ -49,13 +49,7 @@ pub(crate) struct ConsoleProxy {
 /// What is needed to forward requests.
 struct ProxyState {
     token: String,
-    endpoints: Vec<String>,
-    security: Security,
-    /// The index of the endpoint in use.
-    endpoint_index: AtomicUsize,
-    connection: Mutex<Option<Arc<HttpConnection>>>,
-    /// Decides which cluster the console stays with.
-    client: OnceCell<Client>,
+    upstream: Upstream,
 }
 
 impl ConsoleProxy {
@@ -70,15 +64,7 @@ impl ConsoleProxy {
         getrandom::fill(&mut random)
             .map_err(|error| Failure::Failed(format!("cannot read random numbers: {error}")))?;
         let token = BASE64URL_NOPAD.encode(&random);
-        let (endpoint_index, connection) = (AtomicUsize::new(0), Mutex::new(None));
-        let state = Arc::new(ProxyState {
-            token,
-            endpoints,
-            security,
-            endpoint_index,
-            connection,
-            client: OnceCell::new(),
-        });
+        let state = Arc::new(ProxyState { token, upstream: Upstream::new(endpoints, security) });
         let accepting = tokio::spawn(accept(listener, Arc::clone(&state)));
         Ok(Self { address, state, _accepting: AbortOnDropHandle::new(accepting) })
     }
@@ -90,7 +76,7 @@ impl ConsoleProxy {
 
     /// Checks that a server can be reached.
     pub(crate) async fn check(&self) -> Result<(), Failure> {
-        self.state.connection().await.map(drop).map_err(Failure::Failed)
+        self.state.upstream.connection().await.map(drop).map_err(Failure::Failed)
     }
 }
 
@@ -108,7 +94,11 @@ async fn accept(listener: TcpListener, state: Arc<ProxyState>) {
 async fn serve(stream: TcpStream, state: Arc<ProxyState>, _permit: OwnedSemaphorePermit) {
     let service = service_fn(|request| {
         let state = Arc::clone(&state);
-        async move { Ok::<_, Infallible>(state.respond(request).await) }
+        async move {
+            let mut response = state.respond(request).await;
+            response.headers_mut().insert(SCHEME_HEADER, HeaderValue::from_static(state.upstream.scheme()));
+            Ok::<_, Infallible>(response)
+        }
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -153,64 +143,11 @@ impl ProxyState {
         headers: HeaderMap,
         body: Bytes,
     ) -> Result<Response<Bytes>, String> {
-        let connection = self.connection().await?;
-        let response = connection.post(path, headers, body).await;
-        if response.is_err() {
-            // The next call uses another server. This call may have been processed, so the page decides whether to
-            // repeat it.
-            *self.connection.lock().await = None;
-            self.endpoint_index.fetch_add(1, Ordering::Relaxed);
-        }
-        let mut response = response?;
+        let mut response = self.upstream.post(path, headers, body).await?;
         let content_type = response.headers().get(header::CONTENT_TYPE).cloned();
         response.headers_mut().clear();
         response.headers_mut().extend(content_type.map(|kind| (header::CONTENT_TYPE, kind)));
         Ok(response)
-    }
-
-    /// Whether one of several endpoints belongs to another cluster. `None`: it refuses or does not respond, which the
-    /// page finds out and shows.
-    async fn leads_elsewhere(&self, endpoint: &str) -> Option<bool> {
-        if self.endpoints.len() == 1 {
-            return Some(false);
-        }
-        let builder = |endpoints: Vec<String>| {
-            Client::builder(endpoints, self.security.clone()).timeout(IDENTITY_TIMEOUT)
-        };
-        let own = self.client.get_or_try_init(|| builder(self.endpoints.clone()).connect()).await.ok()?;
-        let found = builder(vec![endpoint.to_owned()]).discover(false).connect().await.ok()?.cluster_mark();
-        if found.contradicts(&own.cluster_mark()) {
-            // A call lets the client notice that its cluster was upgraded or replaced.
-            let _unreachable = own.cluster_identity().await;
-        }
-        Some(found.contradicts(&own.cluster_mark()))
-    }
-
-    /// Returns the open connection, or connects to the next server that can be reached.
-    async fn connection(&self) -> Result<Arc<HttpConnection>, String> {
-        let mut connection = self.connection.lock().await;
-        if let Some(open) = connection.as_ref().filter(|open| !open.is_closed()) {
-            return Ok(Arc::clone(open));
-        }
-        let mut reasons = Vec::new();
-        for _ in &self.endpoints {
-            let endpoint =
-                &self.endpoints[self.endpoint_index.load(Ordering::Relaxed) % self.endpoints.len()];
-            match HttpConnection::open(endpoint, &self.security).await {
-                Ok(_) if self.leads_elsewhere(endpoint).await == Some(true) => {
-                    reasons.push(format!("{endpoint}: this address leads to another cluster"));
-                }
-                Ok(opened) => return Ok(Arc::clone(connection.insert(Arc::new(opened)))),
-                Err(error) => {
-                    let error = error.to_string();
-                    let reason =
-                        explain_certificate_dates(&error, "the server's", "this machine's").unwrap_or(error);
-                    reasons.push(format!("{endpoint}: {reason}"));
-                }
-            }
-            self.endpoint_index.fetch_add(1, Ordering::Relaxed);
-        }
-        Err(reasons.join("\n"))
     }
 }
 
