@@ -46,7 +46,8 @@ pub(super) fn page_bytes_max() -> usize {
     work_bytes() / 4
 }
 
-/// Never 0, which starts and ends a scan.
+/// Never 0, which starts and ends a scan. It only tells apart the keys of one database: for a short key, another seed
+/// has the effect of flipping some of its bits.
 fn hash_of(database: usize, key: &[u8]) -> u64 {
     1 + xxh3_64_with_seed(key, database as u64) % (HASHES - 1)
 }
@@ -89,8 +90,8 @@ pub(crate) struct Cursors(Mutex<Places>);
 
 #[derive(Default)]
 struct Places {
-    /// Oldest first.
-    by_hash: IndexMap<u64, Place>,
+    /// By database and hash, oldest first.
+    by_hash: IndexMap<(usize, u64), Place>,
     bytes: usize,
     /// The revision of the last search, by database.
     searched: [Option<u64>; DATABASES],
@@ -99,9 +100,9 @@ struct Places {
 }
 
 impl Places {
-    fn add(&mut self, hash: u64, place: Place) {
+    fn add(&mut self, database: usize, hash: u64, place: Place) {
         self.bytes += place.bytes();
-        self.bytes -= self.by_hash.insert(hash, place).map_or(0, |before| before.bytes());
+        self.bytes -= self.by_hash.insert((database, hash), place).map_or(0, |before| before.bytes());
         if self.by_hash.len() > CURSORS_MAX || self.bytes > CURSORS_BYTES_MAX {
             // The older half goes, so that this is rare.
             let forgotten = self.by_hash.len().div_ceil(2);
@@ -122,7 +123,7 @@ impl Cursors {
             return Ok(Page::new(database, 0, Place { since: revision, ..Place::default() }));
         };
         let hash = cursor % HASHES;
-        match lock(&self.0).by_hash.get(&hash) {
+        match lock(&self.0).by_hash.get(&(database, hash)) {
             Some(place) => Ok(Page::new(database, pace, place.clone())),
             None => Err(Search { database, pace, hash, revision, ..Search::default() }),
         }
@@ -137,7 +138,7 @@ impl Cursors {
         // The last search would have remembered an older key.
         let may_recur = found.is_none_or(|written| searched.is_some_and(|searched| written > searched));
         let page = Page::new(database, PACE_MAX.min(pace + u8::from(may_recur)), at(keys.first().cloned()));
-        keys.into_iter().for_each(|key| places.add(hash_of(database, &key), at(Some(key))));
+        keys.into_iter().for_each(|key| places.add(database, hash_of(database, &key), at(Some(key))));
         page
     }
 
@@ -157,7 +158,7 @@ impl Cursors {
             _ => goal,
         });
         let hash = hash_of(database, &first);
-        lock(&self.0).add(hash, Place { first: Some(first), since: place.since, goal });
+        lock(&self.0).add(database, hash, Place { first: Some(first), since: place.since, goal });
         u64::from(pace) * HASHES + hash
     }
 
@@ -400,8 +401,10 @@ mod tests {
     fn old_cursors_are_forgotten() {
         let mut places = Places::default();
         let place = Place { first: Some("key".into()), ..Place::default() };
-        (0..=CURSORS_MAX as u64).for_each(|hash| places.add(hash, place.clone()));
-        assert!(!places.by_hash.contains_key(&7) && places.by_hash.contains_key(&(CURSORS_MAX as u64)));
+        (0..=CURSORS_MAX as u64).for_each(|hash| places.add(0, hash, place.clone()));
+        assert!(
+            !places.by_hash.contains_key(&(0, 7)) && places.by_hash.contains_key(&(0, CURSORS_MAX as u64))
+        );
         assert_eq!(places.bytes, 3 * places.by_hash.len());
     }
 }

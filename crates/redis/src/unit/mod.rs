@@ -33,7 +33,7 @@ pub(crate) type Key = u64;
 /// The number of a blocked command. Later ones have higher numbers. None has 0.
 pub(crate) type WaiterId = u64;
 
-/// It is the same at all servers.
+/// It is the same at all servers. Short keys of different databases can collide, which only costs a wait.
 pub(crate) fn lane_key(database: usize, key: &[u8]) -> Key {
     xxh3_64_with_seed(key, database as u64)
 }

@@ -143,6 +143,32 @@ def test_a_scan_beside_a_writer(
         check_scan(random.sample(connections, servers), KINDS[command], order, routes, random)
 
 
+@pytest.mark.parametrize("seed", SEEDS)
+@pytest.mark.parametrize("servers", [1, 3], ids=["one server", "any server"])
+@pytest.mark.parametrize("command", COMMANDS)
+def test_scans_of_several_databases_with_short_names(
+    store: list[Address], command: str, servers: int, seed: int
+) -> None:
+    kind, random = KINDS[command], Random(f"{command} {servers} {seed}")
+    short = [f"{start}{n}" for start in ("", "id:1") for n in range(150)]
+    names = {database: set(random.sample(short, 280)) for database in (0, 1, 2, random.randint(3, 15))}
+    cursors, found = dict.fromkeys(names, 0), {database: set() for database in names}
+    with ExitStack() as stack:
+        connections = [stack.enter_context(Connection(server)) for server in random.sample(store, servers)]
+        for database, added in names.items():
+            connections[0].call_all([["SELECT", str(database)], *map(kind.add, added)])
+        for _ in range(2000):
+            database, connection = random.choice(list(cursors)), random.choice(connections)
+            connection.call("SELECT", database)
+            options = ["COUNT", str(random.randint(1, 8))]
+            cursors[database], page = next_page(connection, random.choice(ROUTES), kind, cursors[database], options)
+            found[database].update(page)
+            cursors = {database: cursor for database, cursor in cursors.items() if cursor or not found[database]}
+            if not cursors:
+                break
+    assert (cursors, found) == ({}, names)
+
+
 @pytest.mark.parametrize("route", SCRIPTS)
 @pytest.mark.parametrize("command", COMMANDS)
 def test_a_cursor_survives_a_lua_number(client: Connection, command: str, route: str) -> None:
