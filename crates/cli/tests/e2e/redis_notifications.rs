@@ -60,27 +60,16 @@ async fn listeners_at_all_servers_get_the_selected_events_of_all_databases() {
     .await;
 }
 
-/// Redis has no notifications by default. Earlier releases had these in database 0.
 #[tokio::test(flavor = "multi_thread")]
-async fn without_a_setting_database_0_has_the_events_of_earlier_releases() {
+async fn there_are_no_events_until_a_client_selects_some() {
     let world = World::start_with(&ARGUMENTS).await;
     with_addresses(&world, |servers| {
-        let (mut listener, mut all) = (listen(&servers[1], "__keyevent@*"), listen(&servers[2], "*"));
-        let mut client = connect(&servers[0], 0);
-        for (line, of_zero, of_one) in [
-            ("INCR a", "set a", "incrby a"),
-            ("EXPIRE a 9000", "expire a", "expire a"),
-            ("PERSIST a", "expire a", "persist a"),
-            ("HSET b c d", "set b", ""),
-            ("HDEL b c", "del b", "del b"),
-        ] {
-            let expected = [format!("event@0:{of_zero}"), format!("event@1:{of_one}")];
-            let events =
-                events_of(&mut client, &format!("SELECT 0, {line}, SELECT 1, {line}"), &mut listener);
-            assert_eq!(events, expected[..2 - usize::from(of_one.is_empty())]);
-        }
-        assert_eq!(next(&mut all), "end now");
+        let (mut client, mut listener) = (connect(&servers[0], 0), listen(&servers[1], "__keyevent@*"));
+        let lines = "SELECT 1, INCR a, SELECT 0, RPUSH l a, DEL l";
+        assert_eq!(events_of(&mut client, lines, &mut listener), [""; 0]);
         assert_eq!(send(&mut client, "CONFIG GET notify*"), ["[notify-keyspace-events ]"]);
+        select(&mut client, "g$xKE");
+        assert_eq!(events_of(&mut client, lines, &mut listener), ["event@1:incrby a", "event@0:del l"]);
     })
     .await;
 }

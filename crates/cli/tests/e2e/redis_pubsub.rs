@@ -149,6 +149,7 @@ async fn subscribers_outlast_writes_that_reset_watches() {
     let world = World::start_with(&[&ARGUMENTS[..], &["--watch-mib", "1"]].concat()).await;
     with_addresses(&world, |servers| {
         let mut all = [0, 1, 2].map(|nth| subscriber(&servers[nth], "SUBSCRIBE news"));
+        send(&mut connect(&servers[1], 0), "CONFIG SET notify-keyspace-events K$");
         let mut of_key = subscriber(&servers[1], "SUBSCRIBE __keyspace@0__:b");
         wait_for(&servers[0], "PUBSUB NUMSUB news", "[news 3]");
         let large = "x".repeat(600_000);

@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn events_have_a_stable_encoding_and_a_cut_message_has_only_whole_ones() {
         let (all, mut writer) =
-            ([("set", "a"), ("del", "a"), ("del", "b")], EventWriter::new(2, Flags::INITIAL));
+            ([("set", "a"), ("del", "a"), ("del", "b")], EventWriter::new(2, Flags(0x1843)));
         all.iter().for_each(|(name, key)| _ = writer.add(name, key.as_bytes()));
         let message = writer.finish();
         assert_eq!(message[..], *b"\x02\x43\x18\x03set\x01\0\0\0a\x03del\0\0\0\0\0\x01\0\0\0b");

@@ -56,10 +56,6 @@ pub enum InvalidFlag {
 pub struct Flags(pub u16);
 
 impl Flags {
-    /// `g$xKE`, which applies until a client sets another value.
-    pub const INITIAL: Self =
-        Self(Class::Generic.bit() | Class::String.bit() | Class::Expired.bit() | KEYSPACE | KEYEVENT);
-
     pub fn parse(text: &[u8]) -> Result<Self, InvalidFlag> {
         let bits_of = |letter: &u8| match letter {
             b'A' => Ok(ALL),
@@ -88,11 +84,6 @@ impl Flags {
     /// `E`.
     pub fn has_keyevent_channels(self) -> bool {
         self.0 & KEYEVENT != 0
-    }
-
-    /// Whether it selects all that `other` does.
-    pub fn includes(self, other: Self) -> bool {
-        other.0 & !self.0 == 0
     }
 }
 
@@ -127,6 +118,6 @@ mod tests {
             assert_eq!(printed(given).as_deref(), Ok(expected));
         }
         assert_eq!([printed("Ek"), printed("Em")], [Err(InvalidFlag::Unknown), Err(InvalidFlag::KeyMiss)]);
-        assert_eq!((Flags::INITIAL.to_string().as_str(), Flags::INITIAL.0), ("g$xKE", 0x1843));
+        assert_eq!(Flags::parse(b"g$xKE"), Ok(Flags(0x1843)));
     }
 }

@@ -11,8 +11,7 @@
 //! | `events` | the message with the events of a transaction |
 //!
 //! Events are recorded because a changed row cannot tell which command has changed it. A read writes nothing, so the class
-//! `m` is refused. Unlike in Redis, there are events before any `CONFIG SET`, because subscribers of earlier releases rely
-//! on them.
+//! `m` is refused.
 
 mod channels;
 mod events;

@@ -15,10 +15,7 @@ impl Connection<'_> {
         let server = &self.shared.server;
         Ok(match words {
             [get] if is(get, "GET") => Err(wrong_number("config|get")),
-            [get, patterns @ ..] if is(get, "GET") => {
-                let may_set = self.shared.databases.check_whole_server(rights, "CONFIG SET").is_ok();
-                Ok(server.get_settings(patterns, may_set).await?)
-            }
+            [get, patterns @ ..] if is(get, "GET") => Ok(server.get_settings(patterns).await?),
             [set, pairs @ ..] if is(set, "SET") => {
                 let permit = |new: NewSettings| {
                     self.act_on_server(rights, "CONFIG SET", &new.to_string()).map(|()| new)

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftmap::node::{MessageFeed, Node};
 use raftmap::state::internal::EVENTS_KEY;
 use raftmap::state::{Fed, MapName};
-use raftmap_redis_data::notification::{DatabaseSet, Demand};
+use raftmap_redis_data::notification::{DatabaseSet, Demand, Flags};
 use raftmap_redis_data::source::{DATABASES, map_of_database};
 use raftmap_redis_data::topic::{Topic, TopicKind};
 use tokio::task::yield_now;
@@ -16,7 +16,6 @@ use tokio::time::sleep;
 use super::counts::Counts;
 use super::queue::Queue;
 use super::recorded::{Recorded, View};
-use super::setting::Setting;
 use super::subscribers::Subscribers;
 use crate::mutex::lock;
 
@@ -100,19 +99,23 @@ impl Broker {
     }
 
     /// The current value of `notify-keyspace-events`.
-    pub(crate) fn setting(&self) -> Setting {
+    pub(crate) fn setting(&self) -> Flags {
         self.view().map(|view| view.settings.latest()).unwrap_or_default()
     }
 
     fn view(&self) -> Option<Arc<View>> {
-        self.recorded.as_ref()?.view()
+        self.recorded.as_ref().map(Recorded::view)
     }
 
     /// The events that commands must record now.
     pub(crate) fn demand(&self) -> Demand {
-        let Some(view) = self.view() else { return Demand::default() };
-        let setting = view.settings.latest();
-        setting.demand(self.counts.databases(setting) | view.elsewhere)
+        let Some(view) = self.view().filter(|view| view.has_events) else { return Demand::default() };
+        match view.settings.latest() {
+            flags if flags.has_commands() => {
+                Demand { flags, databases: self.counts.databases() | view.elsewhere }
+            }
+            _ => Demand::default(),
+        }
     }
 
     /// Whether the writes to a database need a draft, which records their events.
@@ -164,11 +167,8 @@ impl Broker {
                 }
                 Fed::Gap => lock(&self.subscribers).lose(|_| true),
                 Fed::GapInKeys(map) => {
-                    let (setting, Some(database)) = (self.setting(), self.database_of(&map)) else {
-                        continue;
-                    };
-                    let covers = |topic: &Topic| DatabaseSet::of_topic(topic).contains(database);
-                    lock(&self.subscribers).lose(|topic| setting.reaches(topic) && covers(topic));
+                    let Some(database) = self.database_of(&map) else { continue };
+                    lock(&self.subscribers).lose(|topic| DatabaseSet::of_topic(topic).contains(database));
                 }
             }
             yield_now().await;

@@ -9,7 +9,6 @@ use bytes::Bytes;
 use raftmap_redis_data::notification::DatabaseSet;
 use raftmap_redis_data::topic::{Audience, Topic, TopicKind};
 
-use super::setting::Setting;
 use super::topic_map::TopicMap;
 use crate::mutex::lock;
 
@@ -32,8 +31,8 @@ impl Counts {
     }
 
     /// The databases whose keyspace notifications have subscribers.
-    pub(super) fn databases(&self, setting: Setting) -> DatabaseSet {
-        lock(&self.0).coverage().databases(setting)
+    pub(super) fn databases(&self) -> DatabaseSet {
+        lock(&self.0).coverage().databases()
     }
 
     pub(super) fn names(&self, kind: TopicKind) -> Vec<Bytes> {

@@ -4,20 +4,13 @@ use raftmap_redis_data::notification::DatabaseSet;
 use raftmap_redis_data::source::DATABASES;
 use raftmap_redis_data::topic::Topic;
 
-use super::setting::Setting;
-
 /// The numbers of topics for each database.
 #[derive(Default)]
-pub(super) struct Coverage {
-    by_prefix: [usize; DATABASES],
-    /// Patterns such as `*`.
-    by_wildcard: [usize; DATABASES],
-}
+pub(super) struct Coverage([usize; DATABASES]);
 
 impl Coverage {
     fn change(&mut self, topic: &Topic, change: fn(usize) -> usize) {
-        let counts = if topic.names_notifications() { &mut self.by_prefix } else { &mut self.by_wildcard };
-        DatabaseSet::of_topic(topic).iter().for_each(|database| counts[database] = change(counts[database]));
+        DatabaseSet::of_topic(topic).iter().for_each(|database| self.0[database] = change(self.0[database]));
     }
 
     pub(super) fn add(&mut self, topic: &Topic) {
@@ -28,9 +21,7 @@ impl Coverage {
         self.change(topic, |count| count - 1);
     }
 
-    pub(super) fn databases(&self, setting: Setting) -> DatabaseSet {
-        DatabaseSet::of(|database| {
-            self.by_prefix[database] > 0 || (setting.reaches_wildcards() && self.by_wildcard[database] > 0)
-        })
+    pub(super) fn databases(&self) -> DatabaseSet {
+        DatabaseSet::of(|database| self.0[database] > 0)
     }
 }

@@ -16,7 +16,7 @@ use raftmap::state::{LEVEL_OF_TURNS, Records, RecordsChange};
 use raftmap_redis_data::notification::{DatabaseSet, Flags};
 use tracing::debug;
 
-use super::setting::{History, Setting};
+use super::setting::History;
 
 const FLAGS_KEY: &[u8] = b"redis/notify-keyspace-events";
 /// The field of a member with its databases.
@@ -39,14 +39,15 @@ pub(crate) fn store_flags(records: &Records, flags: Flags, change: &mut RecordsC
 pub(super) struct View {
     records: Arc<Records>,
     pub(super) settings: History,
+    /// Whether all servers know the messages with events.
+    pub(super) has_events: bool,
     /// The databases with subscribers at other servers.
     pub(super) elsewhere: DatabaseSet,
 }
 
 pub(super) struct Recorded {
     node: Node,
-    /// `None` while the feature level is too low. Reading that takes longer than the records, and it never falls.
-    last: Mutex<Option<Arc<View>>>,
+    last: Mutex<Arc<View>>,
 }
 
 impl Recorded {
@@ -54,28 +55,29 @@ impl Recorded {
         Self { node, last: Mutex::default() }
     }
 
-    /// `None` until all servers know the messages with events.
-    pub(super) fn view(&self) -> Option<Arc<View>> {
+    pub(super) fn view(&self) -> Arc<View> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        if last.is_none() && self.node.feature_level() < LEVEL_OF_TURNS {
-            return None;
-        }
-        let (last, records) = (last.get_or_insert_default(), self.node.records());
-        if !Arc::ptr_eq(&last.records, &records) {
+        // Reading the feature level takes longer than the records, and it never falls.
+        let has_events = last.has_events || self.node.feature_level() >= LEVEL_OF_TURNS;
+        let records = self.node.records();
+        if !Arc::ptr_eq(&last.records, &records) || has_events != last.has_events {
             let (mut settings, own) = (last.settings.clone(), self.node.identity().node());
             if let Some(bits) = records.get(FLAGS_KEY).and_then(decode_bits) {
-                settings.note(records.version(FLAGS_KEY).0, Setting::Set(Flags(bits)));
+                settings.note(records.version(FLAGS_KEY).0, Flags(bits));
             }
             let others = records.of_members(DATABASES_FIELD).filter(|(id, _)| *id != own);
             let bits = others.filter_map(|(_, value)| decode_bits(value)).fold(0, |all, bits| all | bits);
-            *last = Arc::new(View { records, settings, elsewhere: DatabaseSet(bits) });
+            *last = Arc::new(View { records, settings, has_events, elsewhere: DatabaseSet(bits) });
         }
-        Some(Arc::clone(last))
+        Arc::clone(&last)
     }
 
     /// Records the databases with subscribers at this server, if they have changed.
     pub(super) async fn correct_own(&self, databases: DatabaseSet) {
-        let Some(view) = self.view().filter(|_| *self.node.readiness().borrow()) else { return };
+        let view = self.view();
+        if !view.has_events || !*self.node.readiness().borrow() {
+            return;
+        }
         let key = Records::member_key(self.node.identity().node(), DATABASES_FIELD);
         if view.records.get(&key).and_then(decode_bits).unwrap_or(0) == databases.0 {
             return;

@@ -10,7 +10,7 @@ use raftmap_redis_data::notification::{DatabaseSet, Events, Flags, keyevent_chan
 use raftmap_redis_data::topic::{PRIMARY_CHANNEL, Topic, TopicKind};
 
 use super::queue::{Backlog, Queue};
-use super::setting::Setting;
+use super::setting::event_of;
 use super::topic_map::TopicMap;
 
 pub(super) struct Subscriber {
@@ -41,9 +41,10 @@ impl Subscribers {
         self.topics.get(topic).map_or(0, HashMap::len)
     }
 
-    /// The databases whose keyspace notifications have subscribers.
-    pub(super) fn databases(&self, setting: Setting) -> DatabaseSet {
-        self.topics.coverage().databases(setting)
+    /// The databases whose keyspace notifications have subscribers, if `setting` selects any.
+    pub(super) fn databases(&self, setting: Flags) -> DatabaseSet {
+        let is_on = setting.has_keyspace_channels() || setting.has_keyevent_channels();
+        if is_on { self.topics.coverage().databases() } else { DatabaseSet::default() }
     }
 
     /// Adds a subscription that the connection does not have.
@@ -70,53 +71,41 @@ impl Subscribers {
     pub(super) fn announce_primary(&mut self, payload: &Bytes) {
         let channel = TopicKind::Channel.named(Bytes::from_static(PRIMARY_CHANNEL));
         self.backlog.send(&channel, (&channel.name, payload, None), self.of_primary.iter());
-        self.send(&channel, (payload, None), u64::MAX, |_| true);
+        self.send(&channel, (payload, None), u64::MAX);
     }
 
     /// Queues a published message, or the keyspace notifications of a change in this database. `setting` is that of its
     /// revision.
-    pub(super) fn deliver(&mut self, database: usize, change: &MapChange, setting: Setting) {
+    pub(super) fn deliver(&mut self, database: usize, change: &MapChange, setting: Flags) {
         let (Record { key, value, .. }, revision) = (&change.record, change.revision.0);
         if change.cause != ChangeCause::Published {
-            let event = setting.event_of(database, change).filter(|_| !is_timer(key) && !is_import_key(key));
+            let event = event_of(change, setting).filter(|_| !is_timer(key) && !is_import_key(key));
             if let Some(event) = event {
                 // A copy, since the key shares its memory with the value.
                 let event = (event.into(), Bytes::copy_from_slice(key));
-                self.notify((database, setting.flags()), &event, revision, setting);
+                self.notify((database, setting), &event, revision);
             }
         } else if key != EVENTS_KEY {
-            self.send(&Topic::of_key(key), (value, None), revision, |_| true);
+            self.send(&Topic::of_key(key), (value, None), revision);
         } else if let Some(events) = Events::decode(value.clone()) {
             let origin = (events.database, events.flags);
             if self.databases(setting).contains(events.database) {
-                events.for_each(|event| self.notify(origin, &event, revision, setting));
+                events.for_each(|event| self.notify(origin, &event, revision));
             }
         }
     }
 
-    fn notify(
-        &mut self,
-        (database, flags): (usize, Flags),
-        (event, key): &(Bytes, Bytes),
-        revision: u64,
-        setting: Setting,
-    ) {
+    fn notify(&mut self, (database, flags): (usize, Flags), (event, key): &(Bytes, Bytes), revision: u64) {
         let of_key = flags.has_keyspace_channels().then(|| (keyspace_channel(database, key), event));
         let of_event = flags.has_keyevent_channels().then(|| (keyevent_channel(database, event), key));
         for (channel, payload) in of_key.into_iter().chain(of_event) {
             let channel = TopicKind::Channel.named(channel);
-            self.send(&channel, (payload, Some(database)), revision, |topic| setting.reaches(topic));
+            self.send(&channel, (payload, Some(database)), revision);
         }
     }
 
-    fn send(
-        &mut self,
-        channel: &Topic,
-        (payload, database): (&Bytes, Option<usize>),
-        revision: u64,
-        is_for: impl Fn(&Topic) -> bool,
-    ) {
-        for (topic, subscribers) in self.topics.matching(channel).filter(|(topic, _)| is_for(topic)) {
+    fn send(&mut self, channel: &Topic, (payload, database): (&Bytes, Option<usize>), revision: u64) {
+        for (topic, subscribers) in self.topics.matching(channel) {
             let due = subscribers.iter().filter(|(_, subscriber)| subscriber.since < revision);
             self.backlog.send(
                 topic,
@@ -165,7 +154,7 @@ mod tests {
     fn a_subscriber_gets_no_message_from_before_its_subscription() {
         let (mut subscribers, queues) = subscribed([(Channel, "a"), (Channel, "b")]);
         (9..13).for_each(|revision| {
-            subscribers.deliver(0, &change(revision, ChangeCause::Published, "a"), Setting::Initial)
+            subscribers.deliver(0, &change(revision, ChangeCause::Published, "a"), Flags::default())
         });
         assert_eq!(queues.map(payloads), ["11 12", ""]);
     }
@@ -180,18 +169,15 @@ mod tests {
     }
 
     #[test]
-    fn only_a_setting_brings_keyspace_notifications_to_wildcards_and_none_shows_timers() {
+    fn only_a_setting_brings_keyspace_notifications_and_none_shows_timers() {
         let (mut subscribers, queues) = subscribed([(Pattern, "*"), (Pattern, "__key*")]);
-        for (setting, expected) in
-            [(Setting::Initial, ["", "set a"]), (Setting::Set(Flags::parse(b"EA").unwrap()), ["a", "a"])]
+        for (setting, expected) in [(Flags::default(), ["", ""]), (Flags::parse(b"EA").unwrap(), ["a", "a"])]
         {
             for key in ["a".into(), raftmap_redis_data::timers::new_receipt(0)] {
                 subscribers.deliver(0, &change(11, ChangeCause::Put, key), setting);
             }
             assert_eq!(queues.clone().map(payloads), expected);
         }
-        assert_eq!(subscribers.databases(Setting::Initial), DatabaseSet(u16::MAX));
-        subscribers.remove(&Pattern.named("__key*".into()), 2);
-        assert!(subscribers.databases(Setting::Initial).is_empty());
+        assert!(subscribers.databases(Flags::default()).is_empty());
     }
 }

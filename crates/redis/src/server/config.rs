@@ -176,7 +176,7 @@ impl Server {
     }
 
     /// `CONFIG GET`. A server that is not ready reports the last values that it knows.
-    pub(crate) async fn get_settings(&self, patterns: &[Bytes], may_set: bool) -> Result<Reply, MapError> {
+    pub(crate) async fn get_settings(&self, patterns: &[Bytes]) -> Result<Reply, MapError> {
         let is_requested = |name: &str| {
             patterns.iter().any(|pattern| matches(&pattern.to_ascii_lowercase(), name.as_bytes()))
         };
@@ -190,7 +190,7 @@ impl Server {
             ("cluster-enabled", if self.is_cluster_enabled { "yes" } else { "no" }.to_owned()),
             ("maxclients", self.acceptor.connections_max().to_string()),
             (MAXMEMORY, self.data_size.limit_bytes().to_string()),
-            (NOTIFY, self.broker.setting().shown(may_set)),
+            (NOTIFY, self.broker.setting().to_string()),
             ("port", self.address.port().to_string()),
             ("proto-max-bulk-len", self.limits.value_bytes_max.to_string()),
         ];
@@ -211,11 +211,6 @@ impl Server {
         let mut revision = self.catch_up_with_settings(None).await?;
         let (change, level) = (new.change_of(&self.node.records()), self.node.feature_level());
         if !change.is_empty() {
-            // Release 0.1.0 accepts the flags, and libraries fail at their start without that.
-            if level < LEVEL_OF_RECORDS && new.maxmemory.is_none() {
-                warn!("{NOTIFY} is not stored: set it again once all servers are upgraded");
-                return Ok(None);
-            }
             if level < LEVEL_OF_RECORDS {
                 let reason =
                     "ERR CONFIG SET is not available until all servers have started, and are upgraded";
@@ -251,7 +246,7 @@ mod tests {
 
     #[test]
     fn settings_are_accepted_together_or_not_at_all() {
-        let both = NewSettings { maxmemory: Some(2 << 20), flags: Some(Flags::INITIAL) };
+        let both = NewSettings { maxmemory: Some(2 << 20), flags: Flags::parse(b"g$xKE").ok() };
         assert_eq!(parse("MaxMemory 2MB appendonly YES notify-keyspace-events EKxg$"), Ok(both));
         for (line, reason) in [
             ("maxmemory", "wrong number"),
