@@ -180,6 +180,7 @@ impl Limits {
         [self.value_too_large(), self.write_too_large(), self.reply().refusal()].contains(refusal)
             || UNEXPECTED.contains(refusal)
             || refusal.0.starts_with(LONG_KEY_START)
+            || exceeded_by(&refusal.0) == Some("memory")
     }
 
     pub fn request_too_large(&self) -> Refusal {

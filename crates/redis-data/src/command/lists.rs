@@ -4,9 +4,9 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
+use super::budget::Budget;
 use super::collections::{at_least, collect_items};
 use super::definition::Outcome;
-use super::page::Page;
 use super::words::{bulk, is, number, wrong_number};
 use crate::collection::Type;
 use crate::draft::Draft;
@@ -84,12 +84,11 @@ fn remove_indexes(draft: &mut Draft, key: &Bytes, removed: &[Range<usize>]) -> R
 
 /// Removes and returns up to `count` items.
 fn take(draft: &mut Draft, key: &Bytes, end: End, count: usize) -> Result<Vec<Bytes>, Refusal> {
-    let mut page = Page::of_reply(draft.limits());
+    let mut budget = Budget::new(draft.reply_limit());
     let list = draft.list(key)?;
-    let wanted = list.range(end.indexes(count, list.len()), end == End::Right);
-    let items: Vec<_> = wanted.take_while(|item| page.admits(item.len())).collect();
-    // An unfinished import has fewer rows than its length.
-    let indexes = end.indexes(if page.is_full() { items.len() } else { count }, list.len());
+    let indexes = end.indexes(count, list.len());
+    let wanted = list.range(indexes.clone(), end == End::Right);
+    let items = wanted.map(|item| budget.pop(item.len()).map(|()| item)).collect::<Result<_, _>>()?;
     if !indexes.is_empty() {
         remove_indexes(draft, key, &[indexes])?;
         draft.notify_removal(Class::List, end.pop_event(), key);

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
+use super::budget::Budget;
 use super::collections::{Elements, collect, names, pop_count, remove_found};
 use super::definition::Outcome;
-use super::page::Page;
 use super::words::bulk;
 use crate::collection::Kind::Set;
 use crate::draft::Draft;
@@ -66,9 +66,10 @@ pub(super) fn move_member(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 
 pub(super) fn pop(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let count = pop_count(&words[1..])?;
-    let mut page = Page::of_reply(draft.limits());
+    let mut budget = Budget::new(draft.reply_limit());
     let chosen = draft.collection(&words[0], Set)?.random(count.unwrap_or(1), true);
-    let mut popped: Elements = chosen.take_while(|(member, _)| page.admits(member.len())).collect();
+    let mut popped =
+        chosen.map(|pair| budget.pop(pair.0.len()).map(|()| pair)).collect::<Result<Elements, _>>()?;
     remove_found(draft, &words[0], Set, &popped)?;
     if !popped.is_empty() {
         draft.notify_removal(Class::Set, "spop", &words[0]);

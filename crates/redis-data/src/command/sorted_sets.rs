@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
+use super::budget::Budget;
 use super::collections::{Elements, pairs, parse_multiple_pop, pop_count, remove_found};
 use super::definition::Outcome;
-use super::page::Page;
 use super::words::{is, wrong_number};
 use crate::collection::Kind::SortedSet;
 use crate::collection::{Collection, LAST_POSITION, decode_score, encode_score};
@@ -143,9 +143,10 @@ pub(super) fn rank(draft: &mut Draft, words: &[Bytes], reverse: bool) -> Outcome
 fn pop_end(draft: &mut Draft, key: &Bytes, count: usize, highest: bool) -> Result<Elements, Refusal> {
     // Before the set is loaded, since a discarded draft loses its kept ranks.
     meter::expect_elements(count)?;
-    let (mut page, may_hide) = (Page::of_reply(draft.limits()), draft.check_queues().is_ok());
+    let (mut budget, may_hide) = (Budget::new(draft.reply_limit()), draft.check_queues().is_ok());
     let wanted = draft.collection(key, SortedSet)?.range((&[], LAST_POSITION), highest, 0).take(count);
-    let popped: Elements = wanted.take_while(|(member, _)| page.admits(member.len())).collect();
+    let popped =
+        wanted.map(|pair| budget.pop(pair.0.len()).map(|()| pair)).collect::<Result<Elements, _>>()?;
     if popped.len() > POPPED_SINGLY_MAX && may_hide {
         draft.change(key, SortedSet, |set| {
             let first = if highest { set.len().saturating_sub(popped.len()) } else { 0 };

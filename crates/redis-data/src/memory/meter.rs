@@ -11,7 +11,7 @@ use super::{Share, UNCOUNTED_BYTES_MAX, claimed_for_reply};
 use crate::refusal::Refusal;
 
 /// The memory for an element while a command collects its reply, besides what the limit of replies counts.
-const ELEMENT_BYTES: usize = 96;
+pub(crate) const ELEMENT_BYTES: usize = 96;
 /// A claim grows by at least this fraction.
 const STEP_DIVISOR: usize = 64;
 /// What a command may collect in place. Collecting that again costs about as much as waking another thread.
@@ -156,6 +156,26 @@ pub fn take_thread_need() -> bool {
 pub fn expect(bytes: usize) -> Result<(), Refusal> {
     METER.with_borrow_mut(|meter| meter.claim(bytes));
     check()
+}
+
+/// The memory that the units on this thread had at some moment.
+pub(crate) struct Usage {
+    total_bytes: usize,
+    changed_bytes: usize,
+}
+
+pub(crate) fn usage() -> Usage {
+    METER.with_borrow(|meter| Usage { total_bytes: meter.totals().0, changed_bytes: meter.changed_bytes })
+}
+
+impl Usage {
+    /// Checks that the servers have enough memory for this much more. It claims none, and causes no [`Shortage`].
+    pub(crate) fn check_with(&self, total_bytes: usize, changed_bytes: usize) -> Result<(), Refusal> {
+        METER.with_borrow(|meter| {
+            let (total, changed) = (self.total_bytes + total_bytes, self.changed_bytes + changed_bytes);
+            meter.claim.as_ref().map_or(Ok(()), |claim| claim.check(total, changed))
+        })
+    }
 }
 
 /// Counts a change until the draft is measured again.

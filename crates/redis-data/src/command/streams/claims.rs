@@ -2,11 +2,11 @@
 
 use bytes::Bytes;
 
-use super::groups::{change_as_consumer, check_name, delivered_max, find};
+use super::groups::{change_as_consumer, check_name, find};
 use super::ids;
 use crate::collection::{Group, Pending, Stream, StreamId};
+use crate::command::budget::Budget;
 use crate::command::definition::Outcome;
-use crate::command::page::Page;
 use crate::command::words::{is, shown};
 use crate::draft::Draft;
 use crate::refusal::{Refusal, SYNTAX};
@@ -27,7 +27,7 @@ struct Claim<'a> {
     is_forced: bool,
     only_ids: bool,
     claimed: Vec<Reply>,
-    page: Page,
+    budget: Budget,
     /// The pending entries that are no longer in the stream.
     deleted: Vec<Reply>,
 }
@@ -50,40 +50,51 @@ impl<'a> Claim<'a> {
             is_forced: false,
             only_ids: false,
             claimed: Vec::new(),
-            page: Page::of_deliveries(draft.limits()),
+            budget: Budget::new(draft.reply_limit()),
             deleted: Vec::new(),
         })
     }
 
-    /// Returns false if the reply has no room for the entry, which then stays as it is.
-    fn try_entry(&mut self, stream: &mut Stream, group: &mut Group, id: StreamId) -> bool {
-        if !stream.contains(id) {
-            self.deleted.extend(stream.acknowledge(group, id).then(|| ids::reply(id)));
-            return true;
+    /// How often an entry was delivered, if it can be claimed.
+    fn deliveries_of(&self, pending: Option<&Pending>) -> Option<u64> {
+        match pending {
+            Some(pending) => (self.now_ms.saturating_sub(pending.delivered_ms) >= self.idle_ms)
+                .then_some(pending.deliveries),
+            None => self.is_forced.then_some(1),
         }
-        let deliveries = match stream.pending(group, id) {
-            Some(pending) if self.now_ms.saturating_sub(pending.delivered_ms) >= self.idle_ms => {
-                pending.deliveries
-            }
-            None if self.is_forced => 1,
-            _ => return true,
-        };
-        let reply = if self.only_ids {
+    }
+
+    fn reply(&self, stream: &Stream, id: StreamId) -> Reply {
+        if self.only_ids {
             ids::reply(id)
         } else {
             ids::entry_reply((id, stream.get(id).unwrap_or_default()))
-        };
-        if !self.page.admits(reply.bytes()) {
-            return false;
         }
+    }
+
+    /// Counts an entry before anything changes. Returns whether [`Self::try_entry`] has work to do for it.
+    fn admit(&mut self, stream: &Stream, id: StreamId, pending: Option<&Pending>) -> Result<bool, Refusal> {
+        let reply = match stream.contains(id) {
+            true if self.deliveries_of(pending).is_some() => self.reply(stream, id),
+            false if pending.is_some() => ids::reply(id),
+            _ => return Ok(false),
+        };
+        self.budget.deliver(reply.bytes(), self.consumer).map(|()| true)
+    }
+
+    fn try_entry(&mut self, stream: &mut Stream, group: &mut Group, id: StreamId) {
+        if !stream.contains(id) {
+            self.deleted.extend(stream.acknowledge(group, id).then(|| ids::reply(id)));
+            return;
+        }
+        let Some(deliveries) = self.deliveries_of(stream.pending(group, id).as_ref()) else { return };
         let deliveries = self.deliveries.unwrap_or(deliveries.saturating_add((!self.only_ids).into()));
         stream.see_consumer(group, self.consumer, self.now_ms, Some(self.now_ms));
         stream.deliver(
             group,
             &Pending { id, consumer: self.consumer.clone(), delivered_ms: self.delivered_ms, deliveries },
         );
-        self.claimed.push(reply);
-        true
+        self.claimed.push(self.reply(stream, id));
     }
 }
 
@@ -114,13 +125,12 @@ pub(in crate::command) fn claim(draft: &mut Draft, words: &[Bytes]) -> Outcome {
         }
     }
     change_as_consumer(draft, &words[0], &words[1], |stream, group| {
+        for id in &ids {
+            claim.admit(stream, *id, stream.pending(group, *id).as_ref())?;
+        }
         group.last_id = group.last_id.max(last_id);
         stream.see_consumer(group, claim.consumer, now_ms, None);
-        for id in ids {
-            if !claim.try_entry(stream, group, id) {
-                break;
-            }
-        }
+        ids.into_iter().for_each(|id| claim.try_entry(stream, group, id));
         Ok(Reply::Array(claim.claimed))
     })
 }
@@ -139,21 +149,20 @@ pub(in crate::command) fn claim_idle(draft: &mut Draft, words: &[Bytes]) -> Outc
             .ok_or(Refusal::new("ERR COUNT must be > 0"))?;
         count = usize::try_from(given).unwrap_or(usize::MAX);
     }
-    count = count.min(delivered_max(claim.consumer));
     let (stream, group) = find(draft, words)?;
-    let attempts = count * ATTEMPTS_PER_CLAIM;
-    let pending = stream.pending_range(&group, None, start..=StreamId::MAX, false);
-    let ids: Vec<_> = pending.take(attempts + 1).map(|pending| pending.id).collect();
+    let (mut ids, mut next) = (Vec::new(), 0);
+    for (tried, pending) in stream.pending_range(&group, None, start..=StreamId::MAX, false).enumerate() {
+        if ids.len() == count || tried == count.saturating_mul(ATTEMPTS_PER_CLAIM) {
+            next = pending.id;
+            break;
+        }
+        if claim.admit(stream, pending.id, Some(&pending))? {
+            ids.push(pending.id);
+        }
+    }
     change_as_consumer(draft, &words[0], &words[1], |stream, group| {
         stream.see_consumer(group, claim.consumer, claim.now_ms, None);
-        let mut tried = 0;
-        while tried < attempts.min(ids.len())
-            && claim.claimed.len() + claim.deleted.len() < count
-            && claim.try_entry(stream, group, ids[tried])
-        {
-            tried += 1;
-        }
-        let next = ids::reply(ids.get(tried).copied().unwrap_or(0));
-        Ok(Reply::Array(vec![next, Reply::Array(claim.claimed), Reply::Array(claim.deleted)]))
+        ids.into_iter().for_each(|id| claim.try_entry(stream, group, id));
+        Ok(Reply::Array(vec![ids::reply(next), Reply::Array(claim.claimed), Reply::Array(claim.deleted)]))
     })
 }

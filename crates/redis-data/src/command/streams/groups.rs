@@ -14,18 +14,7 @@ use crate::notification::Class;
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
 
-/// A command delivers or claims at most this many entries, because each is a change in the transaction.
-const DELIVERED_MAX: usize = 10_000;
-/// They are fewer if their rows would take more space than this. Each entry has two, with the name of the consumer.
-const ROWS_BYTES_MAX: usize = 2 << 20;
-const ROW_BYTES: usize = 48;
-
 const CONSUMER_CREATED: &str = "xgroup-createconsumer";
-
-/// How many entries one command may give to a consumer.
-pub(super) fn delivered_max(consumer: &[u8]) -> usize {
-    (ROWS_BYTES_MAX / (2 * (ROW_BYTES + consumer.len()))).min(DELIVERED_MAX)
-}
 
 pub(super) fn check_name(name: &[u8]) -> Result<(), Refusal> {
     let refusal = || {

@@ -4,18 +4,22 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::groups::{change_as_consumer, check_name, delivered_max};
+use super::groups::{change_as_consumer, check_name, find};
 use super::ids;
 use crate::collection::{Group, Pending, Stream, StreamId};
+use crate::command::budget::Budget;
 use crate::command::definition::Outcome;
 use crate::command::key_positions::after_streams;
-use crate::command::page::Page;
 use crate::command::wait::{LARGE_TIMEOUT, NEGATIVE_TIMEOUT, Wait, Wanted};
 use crate::command::words::{is, number, shown};
 use crate::draft::Draft;
+use crate::memory::meter;
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::Reply;
 use crate::request::integer;
+
+/// What a group must note of some entries, and their replies.
+type Found<T> = (Vec<T>, Vec<Reply>);
 
 /// The arguments of both commands.
 pub(in crate::command) struct Read<'a> {
@@ -134,12 +138,45 @@ impl<'a> Read<'a> {
     }
 
     /// The entries after an ID.
-    fn following(&self, stream: &Stream, id: StreamId, page: &mut Page) -> (Vec<StreamId>, Vec<Reply>) {
+    fn following(
+        &self,
+        stream: &Stream,
+        id: StreamId,
+        budget: &mut Budget,
+    ) -> Result<Found<StreamId>, Refusal> {
         let entries = stream.range(ids::following(id), false).take(self.count);
-        entries
-            .map(|entry| (entry.0, ids::entry_reply(entry)))
-            .take_while(|(_, reply)| page.admits(reply.bytes()))
-            .unzip()
+        let admit = |(id, reply): (_, Reply)| {
+            match self.group.filter(|_| self.needs_acknowledgment) {
+                Some((_, consumer)) => budget.deliver(reply.bytes(), consumer)?,
+                None => budget.read(reply.bytes())?,
+            }
+            Ok((id, reply))
+        };
+        entries.map(|entry| (entry.0, ids::entry_reply(entry))).map(admit).collect()
+    }
+
+    /// The pending entries of a consumer after an ID. Those that were deleted have only a reply.
+    fn history(
+        &self,
+        stream: &Stream,
+        (group, consumer): (&Group, &Bytes),
+        start: StreamId,
+        budget: &mut Budget,
+    ) -> Result<Found<Pending>, Refusal> {
+        let (mut existing, mut replies) = (Vec::new(), Vec::new());
+        for pending in
+            stream.pending_range(group, Some(consumer), ids::following(start), false).take(self.count)
+        {
+            let (id, fields) = (pending.id, stream.get(pending.id));
+            existing.extend(fields.is_some().then_some(pending));
+            let reply = match fields {
+                Some(fields) => ids::entry_reply((id, fields)),
+                None => Reply::Array(vec![ids::reply(id), Reply::NullArray]),
+            };
+            budget.deliver(reply.bytes(), consumer)?;
+            replies.push(reply);
+        }
+        Ok((existing, replies))
     }
 
     /// Delivers the next entries of a group.
@@ -149,9 +186,9 @@ impl<'a> Read<'a> {
         group: &mut Group,
         consumer: &Bytes,
         (now_ms, is_retry): (u64, bool),
-        page: &mut Page,
-    ) -> Vec<Reply> {
-        let (delivered, replies) = self.following(stream, group.last_id, page);
+        budget: &mut Budget,
+    ) -> Result<Vec<Reply>, Refusal> {
+        let (delivered, replies) = self.following(stream, group.last_id, budget)?;
         if !delivered.is_empty() || !is_retry {
             let is_active = !delivered.is_empty() && self.needs_acknowledgment;
             stream.see_consumer(group, consumer, now_ms, is_active.then_some(now_ms));
@@ -165,7 +202,7 @@ impl<'a> Read<'a> {
                 );
             }
         }
-        replies
+        Ok(replies)
     }
 
     /// Delivers the pending entries of a consumer again.
@@ -175,64 +212,64 @@ impl<'a> Read<'a> {
         group: &mut Group,
         consumer: &Bytes,
         (start, now_ms): (StreamId, u64),
-        page: &mut Page,
-    ) -> Vec<Reply> {
-        let (mut repeated, mut replies) = (Vec::new(), Vec::new());
-        for pending in
-            stream.pending_range(group, Some(consumer), ids::following(start), false).take(self.count)
-        {
-            let entry = stream.get(pending.id).map(|fields| ids::entry_reply((pending.id, fields)));
-            if !page.admits(entry.as_ref().map_or(0, Reply::bytes)) {
-                break;
-            }
-            let (id, deliveries) = (pending.id, pending.deliveries.saturating_add(1));
-            repeated.extend(entry.is_some().then_some(Pending {
-                delivered_ms: now_ms,
-                deliveries,
-                ..pending
-            }));
-            replies.push(entry.unwrap_or_else(|| Reply::Array(vec![ids::reply(id), Reply::NullArray])));
-        }
+        budget: &mut Budget,
+    ) -> Result<Vec<Reply>, Refusal> {
+        let (repeated, replies) = self.history(stream, (group, consumer), start, budget)?;
         stream.see_consumer(group, consumer, now_ms, None);
-        repeated.iter().for_each(|pending| stream.deliver(group, pending));
-        replies
+        for pending in repeated {
+            let deliveries = pending.deliveries.saturating_add(1);
+            stream.deliver(group, &Pending { delivered_ms: now_ms, deliveries, ..pending });
+        }
+        Ok(replies)
+    }
+
+    /// Checks that the entries of all streams fit, before the group of the first one changes.
+    fn check_size(&self, draft: &mut Draft, starts: &[Option<StreamId>]) -> Result<(), Refusal> {
+        let Some((name, consumer)) = self.group.filter(|_| self.keys.len() > 1) else { return Ok(()) };
+        let mut budget = Budget::new(draft.reply_limit());
+        for (key, start) in self.keys.iter().zip(starts) {
+            let (stream, group) = find(draft, &[key.clone(), name.clone()])?;
+            match start {
+                None => drop(self.following(stream, group.last_id, &mut budget)?),
+                Some(start) => drop(self.history(stream, (&group, consumer), *start, &mut budget)?),
+            }
+        }
+        // What it has collected is freed.
+        meter::end_command(0);
+        Ok(())
     }
 }
 
 pub(in crate::command) fn read(draft: &mut Draft, words: &[Bytes], has_group: bool) -> Outcome {
-    let (mut read, now_ms, is_retry) = (Read::parse(words, has_group)?, draft.now_ms(), draft.is_retry());
+    let (read, now_ms, is_retry) = (Read::parse(words, has_group)?, draft.now_ms(), draft.is_retry());
     let starts = read
         .keys
         .iter()
         .zip(read.ids)
         .map(|(key, id)| read.start(draft, key, id))
         .collect::<Result<Vec<_>, _>>()?;
-    let (mut found, mut page) = (
-        Vec::new(),
-        if has_group { Page::of_deliveries(draft.limits()) } else { Page::of_reply(draft.limits()) },
-    );
-    let mut entries_left = read.group.map_or(usize::MAX, |(_, consumer)| delivered_max(consumer));
+    read.check_size(draft, &starts)?;
+    let (mut found, mut budget) = (Vec::new(), Budget::new(draft.reply_limit()));
     for (key, start) in read.keys.iter().zip(starts) {
-        read.count = read.count.min(entries_left);
         let entries = match read.group {
-            None => {
-                let stream = draft.stream(key)?.zip(start);
-                stream.map(|(stream, start)| read.following(stream, start, &mut page).1).unwrap_or_default()
-            }
-            Some((name, consumer)) => change_as_consumer(draft, key, name, |stream, group| {
-                Ok(match start {
-                    None => read.deliver(stream, group, consumer, (now_ms, is_retry), &mut page),
-                    Some(start) => read.repeat(stream, group, consumer, (start, now_ms), &mut page),
-                })
+            None => match draft.stream(key)?.zip(start) {
+                Some((stream, start)) => read.following(stream, start, &mut budget)?.1,
+                None => Vec::new(),
+            },
+            Some((name, consumer)) => change_as_consumer(draft, key, name, |stream, group| match start {
+                None => read.deliver(stream, group, consumer, (now_ms, is_retry), &mut budget),
+                Some(start) => read.repeat(stream, group, consumer, (start, now_ms), &mut budget),
+            })
+            // A stream that is named twice can have more than the check has seen.
+            .inspect_err(|refusal| {
+                if !found.is_empty() {
+                    draft.refuse(refusal.clone());
+                }
             })?,
         };
-        entries_left -= entries.len();
         // An empty history tells the consumer that nothing is pending.
-        if !entries.is_empty() || (has_group && start.is_some() && !page.is_full()) {
+        if !entries.is_empty() || (has_group && start.is_some()) {
             found.push((Reply::Bulk(key.clone()), Reply::Array(entries)));
-        }
-        if page.is_full() || entries_left == 0 {
-            break;
         }
     }
     Ok(if found.is_empty() { Reply::NullArray } else { Reply::Keyed(found) })

@@ -3,6 +3,7 @@
 use raftmap_state::LEVEL_OF_QUEUES;
 
 use super::*;
+use crate::limits::Limits;
 use crate::timers::key_timer;
 
 impl Database {
@@ -149,15 +150,46 @@ fn a_key_that_cannot_be_tended_gets_no_new_timer() {
 }
 
 #[test]
-fn a_read_of_a_long_backlog_fits_into_one_write() {
+fn reads_and_claims_return_a_long_backlog_whole() {
     let (mut database, consumer) = (Database::new(), "c".repeat(1000));
-    for key in ["a", "b", "c"] {
+    for key in ["a", "b"] {
         database.run(&format!("XGROUP CREATE {key} g 0 MKSTREAM"));
-        database.run_all(&vec![format!("XADD {key} * field value"); 900]);
+        database.run_all(&vec![format!("XADD {key} * field value"); 1100]);
     }
-    let line = format!("XREADGROUP GROUP g {consumer} STREAMS a b c > > >");
-    let write = WriteRequest::Txn(database.transaction(&[&line]).unwrap());
-    assert!(RequestLimits::default().check_write(&write, None).is_ok());
-    let read = || database.run(&line).matches("field").count();
-    assert_eq!(std::iter::repeat_with(read).take(4).collect::<Vec<_>>(), [1000, 1000, 700, 0]);
+    for (line, expected) in [
+        (format!("XREADGROUP GROUP g {consumer} STREAMS a b > >"), 2200),
+        (format!("XREADGROUP GROUP g {consumer} STREAMS a b 0 0"), 2200),
+        (format!("XAUTOCLAIM a g {consumer} 0 0 COUNT 5000"), 1100),
+    ] {
+        assert_eq!(database.run(&line).matches("field").count(), expected, "{line:.10}");
+    }
+}
+
+/// The smallest limit of replies is 64 MiB.
+#[test]
+fn a_pop_read_or_claim_beyond_the_limit_of_replies_fails_and_changes_nothing() {
+    let (mut database, mib) = (Database::new(), "v".repeat(1 << 20));
+    let limits = Limits::for_memory(512 << 20);
+    database.run_all(&["XGROUP CREATE s g 0 MKSTREAM", "XGROUP CREATE t g 0 MKSTREAM", "XADD t 1 f v"]);
+    for nth in 1..=65 {
+        let starts = ["RPUSH l", "SADD set", "ZADD z 1", &format!("XADD s {nth} f")];
+        database.run_all(&starts.map(|start| format!("{start} {nth}{mib}")));
+    }
+    let claim = |count| format!("XCLAIM s g c 0 {} FORCE", words(count, |nth| (nth + 1).to_string()));
+    let run = |line: &str| {
+        let mut draft = database.draft().with_limits(limits);
+        let request: Vec<Bytes> = line.split(' ').map(|word| Bytes::from(word.to_owned())).collect();
+        let outcome = find(&request).unwrap().run_on(&mut draft, &request[1..]);
+        (outcome.map(|reply| reply.bytes() >> 20), draft.pack().0.is_some())
+    };
+    let lines = |count| {
+        let counted = ["LPOP l #", "LMPOP 1 l RIGHT COUNT #", "SPOP set #", "ZPOPMIN z #"].into_iter();
+        let counted =
+            counted.chain(["XREAD COUNT # STREAMS s 0", "XREADGROUP GROUP g c COUNT # STREAMS t s > >"]);
+        counted.map(move |line| line.replace('#', &format!("{count}"))).chain([claim(count)])
+    };
+    for (fitting, beyond) in lines(63).zip(lines(65)) {
+        assert_eq!(run(&fitting).0, Ok(63), "{fitting}");
+        assert_eq!(run(&beyond), (Err(limits.reply().check(usize::MAX).unwrap_err()), false), "{beyond}");
+    }
 }
