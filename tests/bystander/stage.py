@@ -50,6 +50,7 @@ class Stage:
         await self._cluster.start(users.roles(self.bystander))
         for server in self.servers:
             await wait_for_features(self.connect(OPERATOR, server))
+        await self.connect(OPERATOR).redis(["CONFIG", "SET", "notify-keyspace-events", "g$xKE"])
         clock, complain = self.setup.clock, self.complaints.append
         self._probes = [kind(self.connect(self.bystander), clock, self._random, complain) for kind in _PROBES]
         operator = OperatorsView(self.connect(OPERATOR), clock, self._random, complain)
