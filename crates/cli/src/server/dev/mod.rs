@@ -185,7 +185,7 @@ impl Dev {
         drop(console);
         let timeout = if self.for_test { Duration::ZERO } else { SHUTDOWN_TIMEOUT };
         // Also after a failure: a running node could write into its folder while that is deleted.
-        tokio::join!(client_port.close(), redis.close(), etcd.close(), node.shut_down(timeout));
+        tokio::join!(client_port.close(), etcd.close(), redis.close_before(node.shut_down(timeout)));
         served
     }
 

@@ -105,7 +105,7 @@ pub(crate) struct Serve {
     /// Where to tell Redis clients which server is the primary, as a Sentinel does; few libraries need it besides --redis-listen
     #[arg(long, value_name = "IP:PORT", requires = "redis_listen", help_heading = "Addresses")]
     redis_sentinel_listen: Option<SocketAddr>,
-    /// Put an item back that a Redis client has popped but may not have received, even if this server dies; it can then be delivered twice
+    /// Has no effect: pops always have receipts
     #[arg(long, requires = "redis_listen", help_heading = "Addresses")]
     redis_receipts: bool,
     /// Where to serve etcd clients, by gRPC and JSON: in plain text on loopback or with --insecure, otherwise with TLS [default: off]

@@ -142,9 +142,15 @@ impl Kind for Serve {
     }
 
     async fn close(ports: Ports, node_shutdown: impl Future<Output = ()>) {
-        let redis = join_all(ports.redis.into_iter().chain(ports.sentinel).map(RedisPort::close));
+        let sentinel = join_all(ports.sentinel.map(RedisPort::close));
+        let redis_and_node = async {
+            match ports.redis {
+                Some(redis) => redis.close_before(node_shutdown).await,
+                None => node_shutdown.await,
+            }
+        };
         let etcd = join_all(ports.etcd.map(EtcdPort::close));
-        tokio::join!(ports.client.close(), redis, etcd, node_shutdown);
+        tokio::join!(ports.client.close(), sentinel, etcd, redis_and_node);
     }
 }
 
@@ -177,11 +183,7 @@ impl Serve {
             );
             RedisPort::open_with(listener, acceptor, node, options)
         };
-        let redis = redis.map(|listener| {
-            let mut options = self.redis_limits.options();
-            options.receipts = self.redis_receipts;
-            open_redis(listener, options)
-        });
+        let redis = redis.map(|listener| open_redis(listener, self.redis_limits.options()));
         let redis = redis.transpose()?;
         let sentinel = sentinel.zip(redis.as_ref()).map(|(listener, redis)| {
             let mut options = RedisPortOptions::default();
