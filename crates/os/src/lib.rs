@@ -10,7 +10,7 @@
 //! | large values, background work | a request can wait for the disk on its own thread; merges have the normal priority |
 //! | reads and Redis scripts | one that takes long counts as a wait for the disk, so later ones may run on other threads |
 //! | memory and disk space | the machine's memory is the limit; quotas are unknown |
-//! | receipts | silence from another machine does not prove that a reply has arrived, so a job runs again if its worker sends nothing on that connection for 10 s |
+//! | receipts | if the network to a client fails, the item of its last pop can be lost |
 //! | `raftmap lock` | finds orphans by their `RAFTMAP_LOCK_TOKEN`; in the foreground of a terminal, it takes each SIGINT, SIGQUIT or SIGHUP for the terminal's |
 //! | the demo | needs `lsof`, and cannot stall a disk |
 //!

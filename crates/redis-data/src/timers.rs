@@ -7,6 +7,7 @@ use bytes::{Buf, Bytes};
 use raftmap_state::KeyRange;
 use raftmap_state::internal::TIMER_PREFIX;
 pub use raftmap_state::internal::is_timer;
+use raftmap_state::redis::kind::DUE_NOW;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::{encode_all, take_all};
@@ -32,7 +33,7 @@ impl Action {
     pub fn of(words: Vec<Bytes>) -> Option<Self> {
         match (words.first()?.chunk(), words.get(1)?) {
             (TEND, key) => Some(Self::Tend(key.clone())),
-            (b"lpush" | b"rpush" | b"zadd", _) => Some(Self::PutBack(words)),
+            (b"lpush" | b"rpush" | b"sadd" | b"zadd", _) => Some(Self::PutBack(words)),
             _ => None,
         }
     }
@@ -40,6 +41,16 @@ impl Action {
 
 fn name(time_ms: u64, id: u128) -> Bytes {
     [TIMER_PREFIX, &time_ms.to_be_bytes(), &id.to_be_bytes()].concat().into()
+}
+
+/// When a timer is due.
+pub fn time_of(name: &[u8]) -> Option<u64> {
+    name.strip_prefix(TIMER_PREFIX)?.first_chunk().copied().map(u64::from_be_bytes)
+}
+
+/// The timers for work that is due at once.
+pub fn immediate() -> KeyRange {
+    due(DUE_NOW, DUE_NOW)
 }
 
 /// The timers whose time has come, at most `age_ms` ago.

@@ -44,9 +44,11 @@ mod unit;
 
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::maybe_done;
 use raftmap::front::{ConnectionAcceptor, Io, OpenPort};
 use raftmap::node::Node;
 #[expect(deprecated, reason = "released programs may use it")]
@@ -59,11 +61,12 @@ pub use raftmap_redis_data::source::{DATABASES, map_of_database};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
 use tracing::{debug, warn};
 
-use self::connection::Connection;
 pub use self::connection::password::RedisPassword;
 use self::connection::shared::Shared;
+use self::connection::{Connection, RECORDED_WITHIN};
 use self::host::bridge;
 use self::map::databases::Databases;
 use self::map::receipts::Receipts;
@@ -78,6 +81,9 @@ use self::server::{Purpose, Server};
 /// The interval in which the rate of commands is measured.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
+/// How long the shutdown of a node waits for its port to delete receipts.
+const RECEIPTS_TIMEOUT: Duration = Duration::from_millis(1500);
+
 /// What a client over the limit of connections receives. Libraries know the text from Redis.
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
@@ -86,9 +92,6 @@ const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct RedisPortOptions {
-    /// Whether each pop also writes a receipt, with which its item returns if it does not reach the client, even if
-    /// this server dies. So an item can be delivered twice.
-    pub receipts: bool,
     /// The maximum size of a string, item, member, field value, stream entry or message: up to 60 MiB, by default 16.
     pub value_bytes_max: Option<usize>,
     /// How much a command, script or transaction may write: up to 256 MiB, by default 64, or 16 with little memory.
@@ -134,6 +137,8 @@ impl RedisPortOptions {
 pub struct RedisPort {
     port: OpenPort,
     drain_timeout: Duration,
+    /// The receipts of its clients that are not deleted yet.
+    receipts: TaskTracker,
 }
 
 impl RedisPort {
@@ -143,19 +148,6 @@ impl RedisPort {
     /// If the address of the listener cannot be determined.
     pub fn open(listener: TcpListener, acceptor: ConnectionAcceptor, node: &Node) -> io::Result<Self> {
         Self::open_with(listener, acceptor, node, RedisPortOptions::default())
-    }
-
-    /// Like [`Self::open`], with [`RedisPortOptions::receipts`].
-    ///
-    /// # Errors
-    /// If the address of the listener cannot be determined.
-    pub fn open_with_receipts(
-        listener: TcpListener,
-        acceptor: ConnectionAcceptor,
-        node: &Node,
-    ) -> io::Result<Self> {
-        let options = RedisPortOptions { receipts: true, ..RedisPortOptions::default() };
-        Self::open_with(listener, acceptor, node, options)
     }
 
     /// Opens a port on `listener` that only tells Redis clients where the primary is, as Sentinels do. `redis_port` is the
@@ -176,8 +168,7 @@ impl RedisPort {
     /// Like [`Self::open`], with further options.
     ///
     /// # Errors
-    /// If the address of the listener cannot be determined, a limit is out of its range, or the options ask for a
-    /// Sentinel with receipts.
+    /// If the address of the listener cannot be determined, or a limit is out of its range.
     pub fn open_with(
         listener: TcpListener,
         acceptor: ConnectionAcceptor,
@@ -186,10 +177,6 @@ impl RedisPort {
     ) -> io::Result<Self> {
         let purpose = match options.sentinel_for {
             None => Purpose::Data,
-            Some(_) if options.receipts => {
-                let reason = "a Sentinel port pops no items: set `receipts` for the Redis port instead";
-                return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
-            }
             Some(redis_port) => Purpose::Sentinel { redis_port },
         };
         let (address, limits) = (listener.local_addr()?, options.limits()?);
@@ -212,9 +199,10 @@ impl RedisPort {
         let (relay, mesh) = (Arc::<Relay>::default(), Arc::<Mesh>::default());
         let runner =
             Arc::new(Runner::new(bridge(Arc::clone(&server)), databases.clone(), Arc::clone(&relay), limits));
+        let receipts = TaskTracker::new();
         let shared = Arc::new(Shared {
             server: Arc::clone(&server),
-            receipts: options.receipts.then(|| Receipts::start(databases.clone())),
+            receipts: Receipts::start(&databases, receipts.clone()),
             databases: databases.clone(),
             limits,
             runner: Arc::clone(&runner),
@@ -249,7 +237,7 @@ impl RedisPort {
                 sample(&server.stats)
             );
         });
-        Ok(Self { port, drain_timeout })
+        Ok(Self { port, drain_timeout, receipts })
     }
 
     /// Returns the address on which the port listens.
@@ -258,9 +246,26 @@ impl RedisPort {
     }
 
     /// Stops accepting connections. Returns when all running commands have completed, or after the drain timeout.
+    ///
+    /// Stop the node afterwards, or use [`Self::close_before`]. Otherwise, items that clients have just popped return.
     pub async fn close(self) {
+        if !self.receipts.is_empty() {
+            sleep(RECORDED_WITHIN).await;
+        }
+        let closed = async {
+            self.port.close().await;
+            self.receipts.close();
+            self.receipts.wait().await;
+        };
         // The timeout also covers clients that do not read their replies.
-        let _timed_out = timeout(self.drain_timeout, self.port.close()).await;
+        let _timed_out = timeout(self.drain_timeout, closed).await;
+    }
+
+    /// Closes the port, and then runs `node_shutdown`. A slow client delays that by 1.5 s at most.
+    pub async fn close_before(self, node_shutdown: impl Future<Output = ()>) {
+        let mut closed = pin!(maybe_done(self.close()));
+        let _timed_out = timeout(RECEIPTS_TIMEOUT, &mut closed).await;
+        tokio::join!(closed, node_shutdown);
     }
 }
 

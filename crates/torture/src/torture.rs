@@ -87,12 +87,6 @@ pub struct Settings {
     pub keys: u32,
 }
 
-impl Settings {
-    fn has_receipts(&self) -> bool {
-        self.seed % 4 >= 2
-    }
-}
-
 /// The result of a run.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
@@ -230,7 +224,6 @@ impl<'a> Run<'a> {
             arguments.extend(redis_session::SERVE_ARGUMENTS_IN_NAMESPACES);
         } else {
             arguments.extend(redis_session::SERVE_ARGUMENTS);
-            arguments.extend(settings.has_receipts().then_some("--redis-receipts"));
         }
         let mut rig = create_rig(settings, supported, &arguments)?;
         rig.etcd_ports = settings.etcd_program.is_some().then(EtcdPorts::default);
@@ -266,10 +259,10 @@ impl<'a> Run<'a> {
         let counters = Counters::start(&shared_client, &counters_prefix, seed);
         // These clients use no TLS, which servers in other network namespaces require.
         let redis_clients = (!self.settings.namespaces).then(|| {
-            let (folder, has_receipts) = (&self.settings.folder, self.settings.has_receipts());
+            let folder = &self.settings.folder;
             (
                 RedisCounters::start(&shared_client, folder, &counters_prefix, seed),
-                Queues::start(folder, &counters_prefix, !seed, has_receipts),
+                Queues::start(folder, &counters_prefix, !seed),
             )
         });
         let transactions = self.start_transactions(&counters_prefix, seed).await?;

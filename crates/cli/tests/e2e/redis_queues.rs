@@ -148,8 +148,8 @@ async fn waiters_of_followers_move_to_the_next_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: a real timeout"]
-async fn with_receipts_an_item_returns_unless_it_has_arrived() {
-    let mut world = World::start_for_failover(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+async fn an_item_returns_unless_it_has_arrived() {
+    let mut world = World::start_for_failover(&ARGUMENTS).await;
     let leader = world.leader().await.unwrap();
     let other = Redis::address_of(&world, world.others(&[leader])[0]).unwrap();
     let first = Redis::address_of(&world, leader).unwrap();
@@ -182,8 +182,8 @@ async fn with_receipts_an_item_returns_unless_it_has_arrived() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn with_receipts_an_item_returns_if_a_script_has_only_popped_it() {
-    let world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+async fn an_item_returns_if_a_script_has_only_popped_it() {
+    let world = World::start_with(&ARGUMENTS).await;
     let leader = world.leader().await.unwrap();
     let address = Redis::address_of(&world, leader).unwrap();
     block_in_place(|| send(&mut connect(&address, 0), "ZADD due 1 moved 2 named 3 popped"));
@@ -199,10 +199,35 @@ async fn with_receipts_an_item_returns_if_a_script_has_only_popped_it() {
     with_addresses(&world, move |_| wait_for(&address, "ZRANGE due 0 -1 WITHSCORES", "[popped 3]")).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_items_of_each_kind_of_pop_return_if_their_reply_is_lost() {
+    let world = World::start_with(&ARGUMENTS).await;
+    let address = Redis::address_of(&world, world.leader().await.unwrap()).unwrap();
+    let remove_due =
+        "local due = redis.call('zrange', 'z', 0, -1) redis.call('zrem', 'z', unpack(due)) return due";
+    let pops = "LPOP l, RPOP l 2, BRPOP l 0, LMPOP 1 l LEFT COUNT 2, BLMPOP 0 1 l RIGHT COUNT 2, SPOP s, SPOP s 2, \
+                ZPOPMIN z 2, BZPOPMAX z 0, ZMPOP 1 z MAX, BZMPOP 0 1 z MIN COUNT 2";
+    let scripts = [remove_due, "return redis.call('lpop', 'l', 2)", "return redis.call('zpopmin', 'z')"];
+    let scripts = scripts.map(|script| format!("EVAL \"{script}\" 0"));
+    let mut client = block_in_place(|| connect(&address, 0));
+    block_in_place(|| send(&mut client, "RPUSH l a b c, SADD s 1 2 3, ZADD z 1 a 2 b"));
+    for (nth, pop) in (1..).zip(pops.split(", ").chain(scripts.iter().map(String::as_str))) {
+        let mut resetting = TcpStream::connect(&address).await.unwrap();
+        resetting.write_all(format!("{pop}\r\n").as_bytes()).await.unwrap();
+        resetting.readable().await.unwrap();
+        drop(resetting);
+        block_in_place(|| {
+            wait_for(&address, "INFO stats", &format!("raftmap_pops_put_back:{nth}"));
+            let stored = send(&mut client, "LRANGE l 0 -1, SMEMBERS s, ZRANGE z 0 -1 WITHSCORES");
+            assert_eq!(stored, ["[a b c]", "[1 2 3]", "[a 1 b 2]"], "{pop}");
+        });
+    }
+}
+
 /// Sidekiq pops a due job and adds it to its queue with a transaction. If that fails, it drops the job.
 #[tokio::test(flavor = "multi_thread")]
-async fn with_receipts_an_item_returns_if_the_transaction_after_its_pop_is_interrupted() {
-    let world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+async fn an_item_returns_if_the_transaction_after_its_pop_is_interrupted() {
+    let world = World::start_with(&ARGUMENTS).await;
     let address = Redis::address_of(&world, world.leader().await.unwrap()).unwrap();
     block_in_place(|| send(&mut connect(&address, 0), "RPUSH due a b"));
     let mut resetting = TcpStream::connect(&address).await.unwrap();
@@ -224,8 +249,8 @@ async fn with_receipts_an_item_returns_if_the_transaction_after_its_pop_is_inter
 
 /// Sidekiq 6.4 enqueues a due job with several commands, and drops it unless all are answered.
 #[tokio::test(flavor = "multi_thread")]
-async fn with_receipts_an_item_returns_if_the_pipeline_after_its_script_is_interrupted() {
-    let world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+async fn an_item_returns_if_the_pipeline_after_its_script_is_interrupted() {
+    let world = World::start_with(&ARGUMENTS).await;
     let address = Redis::address_of(&world, world.leader().await.unwrap()).unwrap();
     block_in_place(|| send(&mut connect(&address, 0), "ZADD due 1 a 2 b"));
     let pop = "EVAL \"local job = redis.call('zrange', 'due', 0, 0)[1] redis.call('zrem', 'due', job) return job\" 0";
@@ -252,8 +277,8 @@ async fn with_receipts_an_item_returns_if_the_pipeline_after_its_script_is_inter
 /// Celery drops a job that it cannot note as unacknowledged, and closes its connections.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: a real timeout"]
-async fn with_receipts_an_item_returns_if_its_client_closes_after_a_failover() {
-    let mut world = World::start_for_failover(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+async fn an_item_returns_if_its_client_closes_after_a_failover() {
+    let mut world = World::start_for_failover(&ARGUMENTS).await;
     let follower = world.others(&[world.leader().await.unwrap()])[0];
     let mut client = Redis::connect(&world, follower).await.unwrap();
     assert_eq!(client.ask("RPUSH jobs dropped").await.unwrap(), ":1");

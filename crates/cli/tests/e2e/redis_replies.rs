@@ -82,7 +82,7 @@ async fn replies_cannot_be_turned_off_within_a_transaction() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: a real timeout"]
 async fn a_job_returns_if_the_next_request_is_refused_but_not_if_it_succeeds_or_its_reply_was_off() {
-    let world = World::start_with(&[&ARGUMENTS[..], &SMALL_LIMITS, &["--redis-receipts"]].concat()).await;
+    let world = World::start_with(&[&ARGUMENTS[..], &SMALL_LIMITS].concat()).await;
     let address = leader_address(&world).await;
     let script = "EVAL \"redis.call('SETRANGE','retry',500000,'x')\" 0";
     let mut clients = Vec::new();
@@ -112,10 +112,54 @@ async fn a_job_returns_if_the_next_request_is_refused_but_not_if_it_succeeds_or_
     });
 }
 
+/// Each client pops a job of `done`. The last one pops that of `back` with a script, and then finds no space.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a real timeout"]
+async fn a_job_stays_away_after_the_errors_of_redis_any_close_and_a_graceful_restart() {
+    let mut world =
+        World::create_with(1, |plan| plan.serve_arguments.extend(ARGUMENTS.map(Into::into))).await;
+    world.form().await;
+    let address = leader_address(&world).await;
+    let ask = async |requests: &[&str]| {
+        let mut client = TcpStream::connect(&address).await.unwrap();
+        for requests in requests {
+            exchange(&mut client, &format!("{requests}, ECHO end"), "end").await;
+        }
+        client
+    };
+    ask(&["RPUSH done 1 2 3 4 5 6 7 8, RPUSH back job, CONFIG SET maxmemory 1"]).await;
+    for next in ["SET full 1", "INCR back", "MULTI, NONE, EXEC", "AUTH nobody wrong"] {
+        ask(&["LPOP done", next]).await;
+    }
+    ask(&["LPOP done, SET full 1"]).await;
+    ask(&["CLIENT SETINFO LIB-NAME jedis", "LPOP done"]).await.set_zero_linger().unwrap();
+    ask(&["LPOP done"]).await;
+    let _idle = ask(&["LPOP done"]).await;
+    let _scheduler = ask(&["EVAL return(redis.call('lpop','back')) 0", "LPUSH queue job"]).await;
+    let server = world.ids()[0];
+    world.stop(server).await.unwrap();
+    world.form().await;
+    let address = leader_address(&world).await;
+    block_in_place(|| {
+        wait_for(&address, "LLEN back", "1");
+        assert_eq!(send(&mut connect(&address, 0), "LRANGE done 0 -1"), ["[]"]);
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a real timeout"]
+async fn a_job_stays_away_while_its_pipeline_outlasts_its_receipt() {
+    let world = World::start_with(&ARGUMENTS).await;
+    let address = Redis::address_of(&world, world.others(&[world.leader().await.unwrap()])[0]).unwrap();
+    let mut client = TcpStream::connect(&address).await.unwrap();
+    let requests = "RPUSH jobs a, LPOP jobs, WAIT 9 12500, LLEN jobs, ECHO end";
+    assert!(exchange(&mut client, requests, "end").await.ends_with(":0 $3 end"));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: a real timeout"]
 async fn a_job_returns_if_the_next_request_finds_no_leader() {
-    let mut world = World::start_for_failover(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+    let mut world = World::start_for_failover(&ARGUMENTS).await;
     let leader = world.leader().await.unwrap();
     let [follower, stalled] = world.others(&[leader])[..] else { panic!("there are three servers") };
     let mut worker = Redis::connect(&world, follower).await.unwrap();

@@ -234,7 +234,7 @@ async fn a_large_write_changes_all_keys_or_none_if_its_leader_is_killed() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: large sizes"]
 async fn commands_exceed_the_limits_of_the_client_port() {
-    let world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+    let world = World::start_with(&ARGUMENTS).await;
     with_addresses(&world, |servers| {
         let (mut client, value) = (connect(&servers[1], 1), "v".repeat(16 << 20));
         let lines = format!(

@@ -11,8 +11,9 @@ use super::sorted_sets;
 use super::streams::Read;
 use super::wait::{LARGE_TIMEOUT, NEGATIVE_TIMEOUT, Wait, Wanted};
 use super::words::is;
-use crate::collection::{Kind, Type};
+use crate::collection::{Kind, Type, decode_score};
 use crate::draft::Draft;
+use crate::memory::meter;
 use crate::number::{format_double, parse_double};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
@@ -95,12 +96,13 @@ impl Command {
             "lpop" => "lpush",
             "lmpop" if is_left() => "lpush",
             "rpop" | "lmpop" => "rpush",
+            "spop" => "sadd",
             "zpopmax" | "zpopmin" | "zmpop" => "zadd",
             _ => return None,
         };
         // The reply begins with the key if there can be several.
         let mut parts = if self.keys == Keys::First(1) { vec![words[0].clone()] } else { Vec::new() };
-        flatten(reply, &mut parts);
+        reply.add_strings(&mut parts);
         let (key, popped) = parts.split_first().filter(|(_, popped)| !popped.is_empty())?;
         // A score then comes before its member, and the first item that was popped is pushed last.
         let options = (put_back == "zadd").then(|| "NX".into());
@@ -112,16 +114,31 @@ impl Command {
                 .collect(),
         )
     }
+
+    /// If the command is `ZREM`: the request that puts back the members that it is about to remove.
+    pub fn undo_ahead(&self, draft: &mut Draft, words: &[Bytes]) -> Option<Vec<Bytes>> {
+        let (key, members) = words.split_first().filter(|_| self.name == "zrem")?;
+        meter::expect_elements(members.len()).ok()?;
+        let set = draft.collection(key, Kind::SortedSet).ok()?;
+        let mut request = vec!["zadd".into(), key.clone(), "NX".into()];
+        for member in members {
+            request.extend([format_double(decode_score(&set.get(member)?)).into(), member.clone()]);
+        }
+        Some(request)
+    }
 }
 
-fn flatten(reply: &Reply, parts: &mut Vec<Bytes>) {
-    match reply {
-        Reply::Bulk(bytes) => parts.push(bytes.clone()),
-        Reply::Double(score) => parts.push(format_double(*score).into()),
-        Reply::Array(all) => all.iter().for_each(|reply| flatten(reply, parts)),
-        Reply::Pairs(all) => {
-            all.iter().flat_map(|(one, other)| [one, other]).for_each(|reply| flatten(reply, parts))
+impl Reply {
+    /// Adds the strings and scores of the reply, in order.
+    pub fn add_strings(&self, parts: &mut Vec<Bytes>) {
+        match self {
+            Self::Bulk(bytes) => parts.push(bytes.clone()),
+            Self::Double(score) => parts.push(format_double(*score).into()),
+            Self::Array(all) | Self::Set(all) => all.iter().for_each(|reply| reply.add_strings(parts)),
+            Self::Pairs(all) => {
+                all.iter().flat_map(|(one, other)| [one, other]).for_each(|reply| reply.add_strings(parts))
+            }
+            _ => {}
         }
-        _ => {}
     }
 }

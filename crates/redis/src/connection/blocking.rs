@@ -1,6 +1,5 @@
 //! Commands that wait for items. The connection keeps their time, and goes on reading, to notice a client that is gone.
 
-use std::io::ErrorKind;
 use std::pin::pin;
 use std::sync::Arc;
 
@@ -13,11 +12,10 @@ use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::deliveries::{Deliveries, Popper, sleep_until};
+use super::deliveries::{Popper, put_back, sleep_until};
 use super::shared::Shared;
 use super::{Connection, ConnectionEnd, READ_BYTES};
 use crate::map::{Map, MapError};
-use crate::run::upkeep::Undo;
 use crate::run::{self, Origin};
 use crate::server::clients::Blocked;
 use crate::unit::{Step, Task, Unit, UnitResult};
@@ -52,7 +50,7 @@ impl Connection<'_> {
         let deadline = wait.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
         self.deliveries.probe_often(io);
         let blocked = self.listed.may_block();
-        let (result, reason) = loop {
+        let (mut result, reason) = loop {
             let (mut links, leave) = (shared.relay.links(), CancellationToken::new());
             let link = links.borrow_and_update().clone();
             let mut result = pin!(async {
@@ -80,11 +78,11 @@ impl Connection<'_> {
                 result => break (result, Some(reason)),
             }
         };
+        let receipt = unit.take_receipt(&mut result).map(|name| shared.receipts.hold(map.database, name));
         let Ok(Some(mut replies)) = result else {
             let is_open = !matches!(reason, Some(Leave::Closing | Leave::ClientIsGone));
             return if is_open { Ok(result.map(|_| Reply::NullArray)) } else { Err(ConnectionEnd::Unknown) };
         };
-        let undo = Undo::of(&unit, &replies);
         let may_run = |step: &Step| {
             self.accepted
                 .rights()
@@ -95,9 +93,7 @@ impl Connection<'_> {
             .filter(|reason| *reason == Leave::ClientIsGone)
             .or_else(|| self.interrupted(io).now_or_never());
         if !is_allowed || reason == Some(Leave::ClientIsGone) {
-            if let Some(undo) = undo {
-                undo.run(&shared.runner, map).await;
-            }
+            put_back(shared, receipt).await;
             return if is_allowed {
                 Err(ConnectionEnd::Unknown)
             } else {
@@ -105,10 +101,7 @@ impl Connection<'_> {
             };
         }
         self.is_closing |= reason == Some(Leave::Closing);
-        match self.muting.is_muted() {
-            true => Deliveries::discard(shared, map.database, undo),
-            false => self.deliveries.add(map.database, undo, Popper::Command, io),
-        }
+        self.deliveries.add(receipt, Popper::Command, self.muting.is_muted());
         Ok(Ok(replies.swap_remove(0)))
     }
 
@@ -121,11 +114,11 @@ impl Connection<'_> {
                 biased;
                 read = io.read_buf(self.requests.buffer()), if reads => {
                     if !matches!(read, Ok(1..)) {
-                        self.deliveries.is_broken |= read.is_err_and(|error| error.kind() != ErrorKind::UnexpectedEof);
+                        self.deliveries.is_broken |= read.is_err_and(|error| self.is_failure(&error));
                         return Leave::ClientIsGone;
                     }
                 }
-                () = self.deliveries.acknowledged() => self.deliveries.settle_due(self.shared),
+                () = self.deliveries.acknowledged() => self.deliveries.settle_due(),
                 _ = self.accepted.distrusted() => return Leave::ClientIsGone,
                 () = self.listed.entry.killed.cancelled() => return Leave::Closing,
                 () = self.shared.stop.cancelled() => return Leave::Closing,

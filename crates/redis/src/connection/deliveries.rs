@@ -1,33 +1,37 @@
 //! Follows popped elements on their way to the client, and puts them back if they do not arrive.
 //!
-//! Without a receipt, they count as delivered once they are written to the connection. With one, that takes the answer
-//! to a further request, an orderly close, or a time in which TCP would have given up without an acknowledgment. A client
-//! that could not record what it has got may drop it. So the request alone does not count, nor does a close after a loss
-//! of the leader or after an error. If the server refuses a request, the receipts are left to their timers, which put the
-//! elements back.
+//! They count as delivered after the answer to a further request, an orderly close, or a time in which TCP would have
+//! given up without an acknowledgment. A client that could not record what it has got may drop it. So the request alone
+//! does not count, nor does a close after a loss of the leader. If the server refuses a request that Redis would run, the
+//! receipts are left to their timers, which put the elements back.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use bytes::Bytes;
 use raftmap::front::Io;
 use raftmap_os::sockets::limit_unacknowledged_time;
 use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::io::Interest;
 use tokio::time::{Instant, sleep};
 
+use super::output::SEND_TIMEOUT;
 use super::shared::Shared;
-use crate::run::upkeep::Undo;
+use crate::map::receipts::Receipt;
+use crate::run::upkeep::fire;
 
 /// A client that has waited for items is probed after so long a silence, and then in this interval.
 const PROBE_AFTER: Duration = Duration::from_secs(10);
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 /// A connection with receipts breaks if what it has sent is not acknowledged within this time.
 const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(5);
-/// So a reply has arrived after this one, which is well below [`raftmap_redis_data::timers::RECEIPT_MS`].
-const ACKNOWLEDGED_AFTER: Duration = Duration::from_secs(6);
+/// That timeout also runs while the client's buffer is full. So after more than this, it gets [`SEND_TIMEOUT`].
+const BUFFERED_BYTES_MAX: usize = 32 << 10;
+/// A reply has arrived if the connection still works so long after its timeout.
+const ACKNOWLEDGE_MARGIN: Duration = Duration::from_secs(1);
 /// A client that has closed its connection before a reply arrives resets it within this time.
 const RESET_WITHIN: Duration = Duration::from_millis(500);
+/// A client is done with the requests that record an item after this time, unless they fail.
+pub(crate) const RECORDED_WITHIN: Duration = Duration::from_millis(500);
 
 /// What has popped an item.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -40,34 +44,38 @@ pub(super) enum Popper {
 
 /// The receipt of a reply that is written.
 struct Sent {
-    database: usize,
-    receipt: Bytes,
+    receipt: Receipt,
     popped_by: Popper,
-    /// The time by which the reply must have arrived.
-    due: Instant,
+    written: Instant,
+    /// Whether the client has sent a request since.
+    has_arrived: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Deliveries {
-    /// With their databases.
-    unsent: Vec<(usize, Undo, Popper)>,
+    unsent: Vec<(Receipt, Popper)>,
     sent: VecDeque<Sent>,
-    /// How many of them came before the client's latest request.
-    arrived: usize,
-    /// Whether the client has asked for further work since the last batch: by a script, or by a blocking command.
+    /// Whether the client is done with what it had before this batch: it has run a script, blocked or quit.
     has_asked_again: bool,
-    /// Whether a request of this batch was refused, and whether one has got another error.
+    /// Whether a request of this batch was refused.
     is_refused: bool,
-    has_failed: bool,
-    /// Whether a request of the last batch has got an error.
-    last_has_failed: bool,
     /// Whether the connection has failed.
     pub(super) is_broken: bool,
     /// The term of the last reply with a receipt.
     term: u64,
     probes_often: bool,
-    /// Whether a reply that does not arrive breaks the connection. Otherwise, silence proves nothing.
-    breaks_in_time: bool,
+    /// The output since the client's latest request.
+    unread_bytes: usize,
+    /// How long the connection may go without an acknowledgment; zero: as long as the system allows.
+    timeout: Duration,
+    is_local: Option<bool>,
+}
+
+/// Returns the items of receipts at once. Those of a renewed one return when it is due.
+pub(super) async fn put_back(shared: &Shared, receipts: impl IntoIterator<Item = Receipt>) {
+    for receipt in receipts {
+        fire(&shared.runner, shared.databases.get(receipt.database), vec![receipt.name.clone()]).await;
+    }
 }
 
 fn socket(io: &Io) -> SockRef<'_> {
@@ -113,116 +121,121 @@ impl Deliveries {
         self.probes_often = self.probes_often || socket(io).set_tcp_keepalive(&probes).is_ok();
     }
 
-    /// Call this before the reply is added to the output.
-    pub(super) fn add(&mut self, database: usize, undo: Option<Undo>, popped_by: Popper, io: &Io) {
-        if matches!(undo, Some(Undo::Receipt(_))) && !self.breaks_in_time {
-            let socket = socket(io);
-            self.breaks_in_time =
-                limit_unacknowledged_time(&socket, ACKNOWLEDGE_TIMEOUT) || is_local(&socket);
+    /// Call this before the reply is added to the output. If the client has asked for no reply, the item is gone, as in
+    /// Redis.
+    pub(super) fn add(&mut self, receipt: Option<Receipt>, popped_by: Popper, is_muted: bool) {
+        match receipt {
+            Some(receipt) if is_muted => receipt.settle(),
+            Some(receipt) => self.unsent.push((receipt, popped_by)),
+            None => {}
         }
-        self.unsent.extend(undo.map(|undo| (database, undo, popped_by)));
     }
 
-    /// Call this instead of [`Self::add`] if the client has asked for no reply. As in Redis, the item is gone.
-    pub(super) fn discard(shared: &Shared, database: usize, undo: Option<Undo>) {
-        if let (Some(Undo::Receipt(receipt)), Some(receipts)) = (undo, &shared.receipts) {
-            receipts.settle(database, receipt);
+    /// Call this before output is written. While there are receipts, a reply that does not arrive must break the
+    /// connection in time.
+    pub(super) fn prepare_write(&mut self, bytes: usize, io: &Io) {
+        self.unread_bytes = self.unread_bytes.saturating_add(bytes);
+        let timeout = match self.unread_bytes {
+            _ if self.unsent.is_empty() && self.sent.is_empty() => Duration::ZERO,
+            ..=BUFFERED_BYTES_MAX => ACKNOWLEDGE_TIMEOUT,
+            _ => SEND_TIMEOUT,
+        };
+        if timeout != self.timeout
+            && !*self.is_local.get_or_insert_with(|| is_local(&socket(io)))
+            && limit_unacknowledged_time(&socket(io), timeout)
+        {
+            self.timeout = timeout;
         }
     }
 
     /// Call this when all output is written.
     pub(super) fn written(&mut self, shared: &Shared) {
-        for (database, undo, popped_by) in self.unsent.drain(..) {
-            // Libraries drop all replies of a pipeline if one is an error.
-            if let Undo::Receipt(receipt) = undo
-                && !self.is_refused
-            {
-                self.term = shared.server.cluster.term();
-                self.sent.push_back(Sent {
-                    database,
-                    receipt,
-                    popped_by,
-                    due: Instant::now() + ACKNOWLEDGED_AFTER,
-                });
-            }
+        // Libraries drop all replies of a pipeline if one is an error.
+        for (receipt, popped_by) in self.unsent.drain(..).filter(|_| !self.is_refused) {
+            self.term = shared.server.cluster.term();
+            self.sent.push_back(Sent { receipt, popped_by, written: Instant::now(), has_arrived: false });
         }
+    }
+
+    /// The time after which silence shows that a reply has arrived.
+    fn silence(&self) -> Duration {
+        self.timeout.max(ACKNOWLEDGE_TIMEOUT) + ACKNOWLEDGE_MARGIN
     }
 
     /// Waits until a written reply must have arrived. Then call [`Self::settle_due`].
     pub(super) fn acknowledged(&self) -> impl Future<Output = ()> + use<> {
-        sleep_until(self.sent.front().filter(|_| self.breaks_in_time).map(|sent| sent.due))
+        sleep_until(self.sent.front().map(|sent| sent.written + self.silence()))
     }
 
-    pub(super) fn settle_due(&mut self, shared: &Shared) {
-        let now = Instant::now();
-        while self.sent.front().is_some_and(|sent| sent.due <= now) {
-            self.settle_first(shared);
-        }
+    pub(super) fn settle_due(&mut self) {
+        self.settle_older(self.silence());
     }
 
-    fn settle_first(&mut self, shared: &Shared) {
-        self.arrived = self.arrived.saturating_sub(1);
-        if let Some((sent, receipts)) = self.sent.pop_front().zip(shared.receipts.as_ref()) {
-            receipts.settle(sent.database, sent.receipt);
+    fn settle_older(&mut self, age: Duration) {
+        self.settle_while(|sent| sent.written.elapsed() >= age);
+    }
+
+    fn settle_while(&mut self, is_done: impl Fn(&Sent) -> bool) {
+        while let Some(sent) = self.sent.pop_front_if(|sent| is_done(sent)) {
+            sent.receipt.settle();
         }
     }
 
     /// Call this when all written replies have arrived, as a further request shows.
     pub(super) fn note_arrival(&mut self) {
-        self.arrived = self.sent.len();
+        self.unread_bytes = 0;
+        self.sent
+            .iter_mut()
+            .rev()
+            .take_while(|sent| !sent.has_arrived)
+            .for_each(|sent| sent.has_arrived = true);
     }
 
-    /// Call this when a script has run, or a command is about to block.
+    /// Call this when a script has run, or the client is about to block or quit.
     pub(super) fn note_asking_again(&mut self) {
         self.has_asked_again = true;
     }
 
-    /// Call this when the server has refused a request, which may have been the one that stores an item.
+    /// Call this when the server has refused a request that Redis would run. It may have been the one that stores an item.
     pub(super) fn note_refusal(&mut self) {
         self.sent.clear();
-        (self.arrived, self.is_refused) = (0, true);
+        self.is_refused = true;
     }
 
-    /// Call this after an error that Redis would return, too. Clients expect some, such as `NOSCRIPT`, so what they do
-    /// next decides.
-    pub(super) fn note_failure(&mut self) {
-        self.has_failed = true;
+    /// Call this when a write has found no space. Workers must be able to drain a queue then. But Sidekiq's scheduler
+    /// would pop and drop all its jobs.
+    pub(super) fn note_full(&mut self) {
+        self.sent.retain(|sent| sent.popped_by == Popper::Command);
     }
 
     /// Call this when the replies so far are written.
     pub(super) fn end_batch(&mut self) {
-        (self.last_has_failed, self.is_refused) = (std::mem::take(&mut self.has_failed), false);
+        self.is_refused = false;
     }
 
     /// Call this when the client's requests are answered or blocked, outside of a transaction.
-    pub(super) fn settle_arrived(&mut self, shared: &Shared) {
+    pub(super) fn settle_arrived(&mut self) {
         let has_asked_again = std::mem::take(&mut self.has_asked_again);
-        if self.has_failed {
-            return;
-        }
-        let is_done = |sent: &Sent| has_asked_again || sent.popped_by == Popper::Command;
-        while self.arrived > 0 && self.sent.front().is_some_and(is_done) {
-            self.settle_first(shared);
-        }
+        self.settle_while(|sent| sent.has_arrived && (has_asked_again || sent.popped_by == Popper::Command));
     }
 
     /// Closes the connection, and puts back what may not have arrived.
     pub(super) async fn end(mut self, shared: &Shared, io: Io) {
-        if !self.sent.is_empty() && !self.is_broken && !self.last_has_failed {
+        if !self.sent.is_empty() && !self.is_broken {
+            // If this server stops, the client cannot record its latest items any more.
+            let age = if shared.stop.is_cancelled() { RECORDED_WITHIN } else { Duration::ZERO };
             // The client sees the end at once.
             let _broken = socket(&io).shutdown(std::net::Shutdown::Write);
-            sleep(RESET_WITHIN).await;
+            shared.stop.run_until_cancelled(sleep(RESET_WITHIN)).await;
             let has_same_leader =
                 shared.server.cluster.is_ready() && shared.server.cluster.term() == self.term;
             if has_same_leader && matches!(socket(&io).take_error(), Ok(None)) {
-                (0..self.sent.len()).for_each(|_| self.settle_first(shared));
+                self.settle_older(age);
             }
         }
         drop(io);
-        let sent = self.sent.into_iter().map(|sent| (sent.database, Undo::Receipt(sent.receipt)));
-        let unsent = self.unsent.into_iter().map(|(database, undo, _)| (database, undo));
-        for (database, undo) in sent.chain(unsent).rev() {
-            undo.run(&shared.runner, shared.databases.get(database)).await;
-        }
+        let mut receipts = Vec::from_iter(self.sent.into_iter().map(|sent| sent.receipt));
+        receipts.extend(self.unsent.into_iter().map(|(receipt, _)| receipt));
+        put_back(shared, receipts.into_iter().rev()).await;
     }
 }

@@ -95,9 +95,8 @@ impl<'a> Connection<'a> {
                     _ => (Some(self.map), ReplyKind::Single),
                 };
                 let step = Step::of_user(command, words, &rights);
-                let needs_receipt = self.shared.receipts.is_some();
                 let wait = step.wait();
-                let unit = Unit { needs_receipt, ..Unit::of(Task::Command(step)) };
+                let unit = Unit { needs_receipt: true, ..Unit::of(Task::Command(step)) };
                 Ok(match wait {
                     Some(wait) => Planned::Blocking(unit, wait),
                     None => Planned::Unit(map, unit, finish),
@@ -107,10 +106,7 @@ impl<'a> Connection<'a> {
                 if call.needs_memory() {
                     self.shared.server.check_memory()?;
                 }
-                let unit = Unit {
-                    needs_receipt: self.shared.receipts.is_some(),
-                    ..Unit::of(Task::Script(Arc::new(call), rights))
-                };
+                let unit = Unit { needs_receipt: true, ..Unit::of(Task::Script(Arc::new(call), rights)) };
                 Ok(Planned::Unit(Some(self.map), unit, ReplyKind::Script))
             }),
             Run::Connection(of @ (Of::Wait | Of::WaitAof)) => {

@@ -45,6 +45,7 @@ use tokio::time::timeout;
 use tracing::info;
 
 use self::deliveries::Deliveries;
+pub(crate) use self::deliveries::RECORDED_WITHIN;
 use self::muting::Muting;
 use self::queued::{Queued, Watched};
 use self::shared::Shared;
@@ -181,15 +182,25 @@ impl<'a> Connection<'a> {
     pub(crate) async fn serve(mut self, mut io: Io) -> io::Result<()> {
         let end = self.handle_requests(&mut io).await;
         self.unsubscribe_from_all();
-        let (shared, mut deliveries) = (self.shared, std::mem::take(&mut self.deliveries));
+        self.deliveries.is_broken |=
+            matches!(&end, Err(ConnectionEnd::Broken(error)) if self.is_failure(error));
+        let (shared, deliveries) = (self.shared, std::mem::take(&mut self.deliveries));
         drop(self);
-        // A client with TLS may end without saying so.
-        deliveries.is_broken |=
-            matches!(&end, Err(ConnectionEnd::Broken(error)) if error.kind() != io::ErrorKind::UnexpectedEof);
         deliveries.end(shared, io).await;
         match end {
             Ok(()) | Err(ConnectionEnd::Unknown) => Ok(()),
             Err(ConnectionEnd::Broken(error)) => Err(error),
+        }
+    }
+
+    /// Whether replies may have been lost with an error of the connection.
+    fn is_failure(&self, error: &io::Error) -> bool {
+        match error.kind() {
+            // A client with TLS may end without saying so.
+            io::ErrorKind::UnexpectedEof => false,
+            // Jedis closes every connection with a reset. Other clients do that if they have not read a reply.
+            io::ErrorKind::ConnectionReset => !self.library.0.starts_with(b"jedis"),
+            _ => true,
         }
     }
 
@@ -235,7 +246,7 @@ impl<'a> Connection<'a> {
                         Ok(read) => if read? == 0 { return Ok(()) } else { self.deliveries.note_arrival() },
                         Err(_) => return Err(self.give_way_within_command(io).await.into()),
                     },
-                    () = self.deliveries.acknowledged() => self.deliveries.settle_due(self.shared),
+                    () = self.deliveries.acknowledged() => self.deliveries.settle_due(),
                     reason = self.accepted.distrusted() => {
                         info!(address = %self.address, reason, "closing a Redis connection");
                         return Ok(());
@@ -274,13 +285,15 @@ impl<'a> Connection<'a> {
                     &error.to_string(),
                 );
                 self.reject(Refusal(error.to_string().into()));
-                self.deliveries.note_refusal();
                 self.is_closing = true;
             }
             self.send(io).await?;
+            if self.last_command == "quit" {
+                self.deliveries.note_asking_again();
+            }
             // The rest of a transaction or a pipeline may still be refused.
             if self.queued.is_none() && self.requests.bytes() == 0 {
-                self.deliveries.settle_arrived(self.shared);
+                self.deliveries.settle_arrived();
             }
             self.deliveries.end_batch();
         }

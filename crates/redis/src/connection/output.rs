@@ -16,7 +16,7 @@ use super::stalls::may_stall;
 use super::{Connection, READ_BYTES};
 
 /// How long a client may take to read a reply before it is disconnected.
-const SEND_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Once a client has read nothing for this long, its replies and messages count as its memory.
 const COUNTED_AFTER: Duration = Duration::from_secs(1);
 /// At most so much of a reply counts, since the largest one exceeds what the port may have.
@@ -113,6 +113,7 @@ impl Connection<'_> {
         if let Some(shared_script) = self.shared_script.take() {
             shared_script.wait_for_one().await;
         }
+        self.deliveries.prepare_write(self.out.len(), io);
         if self.deferred.is_none() && self.out.len() <= READ_BYTES && self.write_at_once(io)? {
             return Ok(());
         }

@@ -17,15 +17,15 @@ use tracing::info;
 
 use super::asked::Asked;
 use super::copies::CopiesWanted;
-use super::deliveries::{Deliveries, Popper};
+use super::deliveries::Popper;
 use super::gets::Gets;
 use super::measured::Measured;
 use super::muting::is_push;
 use super::queued::KeylessCommands;
 use super::{Connection, ConnectionEnd};
+use crate::map::receipts::Receipt;
 use crate::map::{Map, MapError, Snapshot};
 use crate::pubsub::TopicKind;
-use crate::run::upkeep::Undo;
 use crate::run::{self, Origin};
 use crate::unit::{self, Task, Unit, UnitResult};
 
@@ -113,7 +113,7 @@ impl<'a> Connection<'a> {
                     self.flush(&mut pending, &mut measured, io).await?;
                     self.send(io).await?;
                     self.deliveries.note_asking_again();
-                    self.deliveries.settle_arrived(self.shared);
+                    self.deliveries.settle_arrived();
                     self.deliveries.end_batch();
                     // Boxed, so that the future of other requests is small.
                     let reply = Box::pin(self.block(unit, wait, io)).await?;
@@ -157,18 +157,16 @@ impl<'a> Connection<'a> {
             return Ok(());
         }
         let map = map.unwrap_or(self.shared.databases.default_map());
-        let (mut units, mut results) = (&all[..], Vec::<UnitResult>::new().into_iter());
+        let (mut units, mut results) = (&all[..], Vec::<(UnitResult, Option<Receipt>)>::new().into_iter());
         let mut window = units.len();
         for (asked, waiting) in requests {
             let reply = match waiting {
                 Waiting::Reply(reply) => reply,
                 Waiting::Unit(finish) => loop {
-                    if let Some(result) = results.next() {
+                    if let Some((result, receipt)) = results.next() {
                         break match result {
-                            Ok(mut replies) => {
-                                if let Some(replies) = &mut replies {
-                                    self.follow_receipt(map.database, (&asked, &finish), replies, io);
-                                }
+                            Ok(replies) => {
+                                self.follow_receipt(receipt, &asked, &finish);
                                 self.finish(finish, replies).await
                             }
                             Err(error) => Err(error),
@@ -176,10 +174,15 @@ impl<'a> Connection<'a> {
                     }
                     self.claim.release();
                     let next = &units[..window.min(units.len())];
-                    results = run::run(&self.shared.runner, map, next, Origin::Client, snapshot.take())
-                        .await
-                        .into_iter();
-                    self.claim.keep_replies(|| unit::reply_bytes(results.as_slice()));
+                    let done =
+                        run::run(&self.shared.runner, map, next, Origin::Client, snapshot.take()).await;
+                    self.claim.keep_replies(|| unit::reply_bytes(&done));
+                    // All receipts are held now, because the client may take long to read the first reply.
+                    let hold = |(mut result, unit): (_, &Arc<Unit>)| {
+                        let name = unit.take_receipt(&mut result);
+                        (result, name.map(|name| self.shared.receipts.hold(map.database, name)))
+                    };
+                    results = Vec::from_iter(done.into_iter().zip(next).map(hold)).into_iter();
                     units = &units[results.len()..];
                     // Limit the next attempt. If only a few units complete each time, passing all remaining ones would
                     // take quadratic time.
@@ -208,10 +211,7 @@ impl<'a> Connection<'a> {
         }
         let reply = match outcome {
             Ok(reply) => reply,
-            Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) => {
-                self.deliveries.note_refusal();
-                Reply::Error(refusal.0)
-            }
+            Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) => Reply::Error(refusal.0),
             Err(MapError::Unknown(error)) => {
                 self.deliveries.is_broken = true;
                 measured.add_unknown(name, &self.accepted, &self.shared.server.stats);
@@ -228,31 +228,14 @@ impl<'a> Connection<'a> {
         Ok(self.add_reply(reply, io).await?)
     }
 
-    /// Takes the name of a receipt from the end of a unit's replies, if it has popped something.
-    fn follow_receipt(
-        &mut self,
-        database: usize,
-        (asked, kind): (&Asked, &ReplyKind),
-        replies: &mut Vec<Reply>,
-        io: &Io,
-    ) {
-        let popper = match kind {
-            ReplyKind::Single => Popper::Command,
-            ReplyKind::Script => {
-                self.deliveries.note_asking_again();
-                Popper::Script
-            }
-            ReplyKind::Publish(_) | ReplyKind::Transaction(..) => return,
+    fn follow_receipt(&mut self, receipt: Option<Receipt>, asked: &Asked, kind: &ReplyKind) {
+        let popper = if matches!(kind, ReplyKind::Script) {
+            self.deliveries.note_asking_again();
+            Popper::Script
+        } else {
+            Popper::Command
         };
-        if replies.len() > 1
-            && let Some(Reply::Bulk(receipt)) = replies.pop()
-        {
-            let undo = Some(Undo::Receipt(receipt));
-            match asked.is_muted {
-                true => Deliveries::discard(self.shared, database, undo),
-                false => self.deliveries.add(database, undo, popper, io),
-            }
-        }
+        self.deliveries.add(receipt, popper, asked.is_muted);
     }
 
     async fn finish(&mut self, finish: ReplyKind, replies: Option<Vec<Reply>>) -> Result<Reply, MapError> {

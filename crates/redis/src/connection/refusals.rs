@@ -6,6 +6,7 @@ use raftmap_redis_data::reply::Reply;
 use raftmap_redis_lua::Script;
 
 use super::Connection;
+use crate::server::data_size::OUT_OF_MEMORY;
 use crate::server::stats::code_of;
 
 impl Connection<'_> {
@@ -20,8 +21,6 @@ impl Connection<'_> {
                     }
                 }
             }
-            // A watched key has changed.
-            Reply::NullArray if name == "exec" => self.deliveries.note_failure(),
             _ => {}
         }
     }
@@ -39,10 +38,11 @@ impl Connection<'_> {
                 reason: error,
             });
         }
-        if limit.is_some() || matches!(code_of(error), "LOADING" | "NOPERM" | "NOAUTH" | "EXECABORT") {
+        // Redis gives most errors, too, and an item does not return there.
+        if limit == Some("disk space") || error.contains(&*OUT_OF_MEMORY.0) {
+            self.deliveries.note_full();
+        } else if limit.is_some_and(|limit| limit != "size of a reply") || code_of(error) == "LOADING" {
             self.deliveries.note_refusal();
-        } else {
-            self.deliveries.note_failure();
         }
     }
 }

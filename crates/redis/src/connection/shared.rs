@@ -20,8 +20,7 @@ pub(crate) struct Shared {
     pub(crate) runner: Arc<Runner>,
     pub(crate) relay: Arc<Relay>,
     pub(crate) mesh: Arc<Mesh>,
-    /// A receipt returns a popped item that does not reach its client. `None`: pops write none.
-    pub(crate) receipts: Option<Receipts>,
+    pub(crate) receipts: Receipts,
     pub(crate) password: Option<RedisPassword>,
     pub(crate) stop: CancellationToken,
 }

@@ -12,6 +12,7 @@ pub(crate) mod receipts;
 pub(crate) mod scan;
 mod write;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -169,10 +170,14 @@ impl Map {
         self.node.key_changes(self.name.clone(), keys)
     }
 
-    /// The names of the first timers whose time has come, at most `age_ms` ago.
+    /// The names of the first timers that are due at once, or since at most `age_ms`.
     pub(crate) async fn due_timers(&self, age_ms: u64, limit: usize) -> Result<Vec<Bytes>, MapError> {
-        let due = timers::due(self.node.cluster_clock().now_ms(), age_ms);
-        Ok(self.node.first_keys(self.name.clone(), due, u32::try_from(limit).unwrap_or(u32::MAX)).await?)
+        let limit = u32::try_from(limit).unwrap_or(u32::MAX);
+        let first = |range| self.node.first_keys(self.name.clone(), range, limit);
+        let due = first(timers::due(self.node.cluster_clock().now_ms(), age_ms)).await?;
+        Ok(BTreeSet::from_iter(first(timers::immediate()).await?.into_iter().chain(due))
+            .into_iter()
+            .collect())
     }
 
     /// The current revision. It includes everything acknowledged so far.

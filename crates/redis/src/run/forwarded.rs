@@ -1,7 +1,7 @@
 //! Runs what followers forward: the leader's end of the links of [`crate::relay`].
 //!
 //! While 16 MiB of replies wait for a follower, the leader starts none of that follower's commands, and its blocked
-//! clients lose their places in line. Closing the link instead would lose the popped items in those replies.
+//! clients lose their places in line. Closing the link instead would delay the popped items in those replies.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Origin;
 use super::runner::Runner;
-use super::upkeep::Undo;
+use super::upkeep::fire;
 use crate::host::{
     HeldMemory, LinkReader, LinkWriter, ReadAndWrite, bridge, limit_bytes, sleep, spawn, spawn_blocking,
 };
@@ -186,7 +186,7 @@ impl Accepted {
             let mut attempt = pin!(attempt);
             // The follower ends the wait earlier, unless it has stalled.
             let mut time_is_over = pin!(sleep(time.unwrap_or(Duration::MAX)));
-            let result = loop {
+            let mut result = loop {
                 tokio::select! {
                     biased;
                     result = &mut attempt => break result,
@@ -205,9 +205,9 @@ impl Accepted {
             };
             lock(&self.waiting).remove(&number);
             if !self.outbox.send(ToFollower::Done(number, vec![result.clone()]).encode())
-                && let Some(undo) = result.ok().flatten().and_then(|replies| Undo::of(&unit, &replies))
+                && let Some(receipt) = unit.take_receipt(&mut result)
             {
-                undo.run(&self.runner, self.runner.databases.get(database)).await;
+                fire(&self.runner, self.runner.databases.get(database), vec![receipt]).await;
             }
         });
     }

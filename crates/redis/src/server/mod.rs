@@ -13,7 +13,7 @@ mod clock;
 pub(crate) mod cluster;
 mod commands;
 mod config;
-mod data_size;
+pub(crate) mod data_size;
 mod diagnostics;
 pub(crate) mod info;
 mod primary_names;

@@ -27,6 +27,11 @@ use crate::memory::Claim;
 /// A unit with more bytes than this needs a draft, since the map would refuse its operations.
 const DIRECT_BYTES_MAX: usize = 1 << 20;
 
+/// How fast the slowest server is expected to commit a large receipt. Only then can it renew that.
+const RECEIPT_BYTES_PER_MS: usize = 10_000;
+/// A word takes as long as so many bytes.
+const RECEIPT_WORD_BYTES: usize = 500;
+
 /// The hash of a key.
 pub(crate) type Key = u64;
 
@@ -119,7 +124,7 @@ impl Step {
 
     pub(crate) fn run(&self, draft: &mut Draft, needs_receipt: bool, replies: &mut Vec<Reply>) {
         let reply = self.command.run_on(draft, &self.words).unwrap_or_else(|refusal| Reply::Error(refusal.0));
-        let undo = needs_receipt.then(|| self.undo(&reply)).flatten();
+        let undo = needs_receipt.then(|| self.command.undo(&self.words, &reply)).flatten();
         replies.push(reply);
         replies.extend(undo.and_then(|undo| write_receipt(draft, &undo)));
     }
@@ -127,11 +132,6 @@ impl Step {
     /// See [`Command::wait`].
     pub(crate) fn wait(&self) -> Option<Wait> {
         self.command.wait(&self.words)
-    }
-
-    /// See [`Command::undo`].
-    pub(crate) fn undo(&self, reply: &Reply) -> Option<Request> {
-        self.command.undo(&self.words, reply)
     }
 }
 
@@ -145,7 +145,8 @@ pub(crate) fn caller(rights: &Arc<Rights>, is_script: bool) -> Caller {
 /// Stores the request that puts popped elements back. Returns the name of this receipt.
 pub(crate) fn write_receipt(draft: &mut Draft, undo: &[Bytes]) -> Option<Reply> {
     draft.check_queues().ok()?;
-    let name = timers::new_receipt(draft.now_ms());
+    let bytes = undo.iter().map(|word| RECEIPT_WORD_BYTES + word.len()).sum::<usize>();
+    let name = timers::new_receipt(draft.now_ms() + (bytes / RECEIPT_BYTES_PER_MS) as u64);
     let request = [&["rpush".into(), name.clone()], undo].concat();
     command::find(&request).and_then(|command| command.run_for_receipt(draft, &request[1..])).ok()?;
     Some(Reply::Bulk(name))
@@ -155,6 +156,13 @@ impl Unit {
     pub(crate) fn of(task: Task) -> Self {
         let (watched, witness) = Default::default();
         Self { tasks: vec![task], watched, witness, needs_receipt: false, claim: OnceLock::new() }
+    }
+
+    /// Takes the name of its receipt from its result, if it has popped something.
+    pub(crate) fn take_receipt(&self, result: &mut UnitResult) -> Option<Bytes> {
+        let Ok(Some(replies)) = result else { return None };
+        let has_receipt = self.needs_receipt && replies.len() > 1;
+        if let Some(Reply::Bulk(name)) = replies.pop_if(|_| has_receipt) { Some(name) } else { None }
     }
 
     pub(crate) fn charged_to(self, claim: &Arc<Claim>) -> Self {

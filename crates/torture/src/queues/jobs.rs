@@ -1,8 +1,8 @@
 //! A list that producers fill and consumers empty.
 //!
-//! With unique items, the history of a queue is linearizable if no item comes from nowhere, comes twice or is overtaken,
-//! and no pop finds nothing while an item must be there. A pop without a response may have taken one item, which may have
-//! been put back later.
+//! Items are unique. None may come from nowhere, vanish or be overtaken, and no pop may find nothing while an item must be
+//! there. A pop without a response may have taken one item, which its receipt puts back later. After a failure, an item
+//! can come twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread::{self, sleep};
@@ -29,7 +29,6 @@ pub(super) fn run(
     key: &str,
     mut producers: [Session; 2],
     mut consumers: [Session; 2],
-    has_receipts: bool,
 ) -> Result<usize, String> {
     let set = format!("{key}-committed");
     let push = |session: &mut Session, number| {
@@ -47,8 +46,8 @@ pub(super) fn run(
     both.cmd("LRANGE").arg(key).arg(0).arg(-1).cmd("SMEMBERS").arg(&set);
     loop {
         (history.stored, history.committed) = consumers[0].read(|redis| transaction(redis, &both))?;
-        if !has_receipts || history.vanished().is_empty() || began.elapsed() > RECEIPTS_TIMEOUT {
-            history.check(has_receipts).map_err(|reason| format!("{key}: {reason}"))?;
+        if history.vanished().is_empty() || began.elapsed() > RECEIPTS_TIMEOUT {
+            history.check().map_err(|reason| format!("{key}: {reason}"))?;
             return Ok(history.pushes.values().filter_map(Call::done).count());
         }
         sleep(10 * RETRY_DELAY);
@@ -78,7 +77,7 @@ impl History {
         &self.committed - &self.found().collect()
     }
 
-    fn check(&self, has_receipts: bool) -> Result<(), String> {
+    fn check(&self) -> Result<(), String> {
         for (item, push) in &self.pushes {
             match (&push.outcome, self.committed.contains(item)) {
                 (Outcome::Done(()), false) => return Err(format!("the push of {item} was lost")),
@@ -88,22 +87,16 @@ impl History {
                 _ => {}
             }
         }
-        let mut found = BTreeSet::new();
-        for item in self.found() {
-            if !self.committed.contains(&item) {
-                return Err(format!("{item} was delivered, but not committed"));
-            }
-            if !found.insert(item) && !has_receipts {
-                return Err(format!("{item} came twice"));
-            }
+        if let Some(item) = self.found().find(|item| !self.committed.contains(item)) {
+            return Err(format!("{item} was delivered, but not committed"));
         }
         match self.vanished().first() {
-            Some(item) if has_receipts => Err(format!("{item} was lost in spite of receipts")),
-            _ => self.check_order(),
+            Some(item) => Err(format!("{item} was lost")),
+            None => self.check_order(),
         }
     }
 
-    /// Each item that was passed over or has vanished needs its own pop without a response.
+    /// Each item that was passed over needs its own pop without a response.
     fn check_order(&self) -> Result<(), String> {
         let mut first_pops = BTreeMap::<u64, Instant>::new();
         for (item, pop) in self.delivered() {
@@ -114,13 +107,13 @@ impl History {
             Some(item) => Some((self.pushes.get(item)?.began, pop.ended)),
             None => Some((pop.began, pop.ended)),
         };
-        let (proofs, vanished): (Vec<_>, _) = (self.pops.iter().filter_map(proof).collect(), self.vanished());
+        let proofs: Vec<_> = self.pops.iter().filter_map(proof).collect();
         let mut missed = Vec::new();
         for (item, push) in &self.pushes {
             let later = proofs.iter().filter(|(after, _)| push.done().is_some() && push.ended < *after);
             let gone_by = later.map(|(_, ended)| *ended).min();
             let gone_by = gone_by.filter(|time| first_pops.get(item).is_none_or(|began| time < began));
-            missed.extend(gone_by.or(vanished.contains(item).then(Instant::now)).map(|time| (time, item)));
+            missed.extend(gone_by.map(|time| (time, item)));
         }
         missed.sort_unstable();
         let mut unknown: Vec<_> =
@@ -131,7 +124,6 @@ impl History {
             .enumerate()
             .find(|(nth, (time, _))| unknown.get(*nth).is_none_or(|began| time < began))
         {
-            Some((_, (_, item))) if vanished.contains(item) => Err(format!("{item} was lost")),
             Some((_, (_, item))) => Err(format!("{item} was passed over")),
             None => Ok(()),
         }
@@ -143,7 +135,7 @@ mod tests {
     use super::*;
 
     /// Items 1 and 2 are pushed, and then these pops run one after the other. 0 stands for an empty list.
-    fn check(pops: &[Option<u64>], stored: &[u64], has_receipts: bool) -> String {
+    fn check(pops: &[Option<u64>], stored: &[u64]) -> String {
         let (start, mut step) = (Instant::now() - Duration::from_secs(1), 0);
         let mut next = || {
             step += 1;
@@ -159,25 +151,19 @@ mod tests {
         };
         let pops = pops.iter().map(pop).collect();
         let history = History { pushes, pops, stored: stored.to_vec(), committed: [1, 2].into() };
-        history.check(has_receipts).err().unwrap_or_default()
+        history.check().err().unwrap_or_default()
     }
 
     #[test]
-    fn only_a_pop_without_a_response_excuses_an_item() {
-        assert_eq!(check(&[Some(1), Some(2), Some(0)], &[], false), "");
-        assert_eq!(check(&[None, Some(2)], &[], false), "");
-        assert_eq!(check(&[None, Some(2), Some(1)], &[], false), "");
-        assert_eq!(check(&[Some(1)], &[], false), "2 was lost");
-        assert_eq!(check(&[Some(2), None], &[], false), "1 was lost");
-        assert_eq!(check(&[Some(2), Some(1)], &[], false), "1 was passed over");
-        assert_eq!(check(&[Some(1), Some(0)], &[2], false), "2 was passed over");
-        assert_eq!(check(&[Some(1)], &[1, 2], false), "1 came twice");
-        assert_eq!(check(&[Some(3)], &[1, 2], false), "3 was delivered, but not committed");
-    }
-
-    #[test]
-    fn with_receipts_an_item_may_come_twice_but_must_not_vanish() {
-        assert_eq!(check(&[Some(1)], &[1, 2], true), "");
-        assert_eq!(check(&[None, Some(2)], &[], true), "1 was lost in spite of receipts");
+    fn an_item_may_come_twice_but_must_not_vanish_or_be_passed_over() {
+        assert_eq!(check(&[Some(1), Some(2), Some(0)], &[]), "");
+        assert_eq!(check(&[None, Some(2)], &[]), "1 was lost");
+        assert_eq!(check(&[None, Some(2), Some(1)], &[]), "");
+        assert_eq!(check(&[Some(1)], &[]), "2 was lost");
+        assert_eq!(check(&[Some(2), None], &[]), "1 was lost");
+        assert_eq!(check(&[Some(2), Some(1)], &[]), "1 was passed over");
+        assert_eq!(check(&[Some(1), Some(0)], &[2]), "2 was passed over");
+        assert_eq!(check(&[Some(1)], &[1, 2]), "");
+        assert_eq!(check(&[Some(3)], &[1, 2]), "3 was delivered, but not committed");
     }
 }

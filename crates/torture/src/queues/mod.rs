@@ -21,11 +21,11 @@ pub(crate) struct Queues {
 
 impl Queues {
     /// `folder` contains the servers' directories.
-    pub(crate) fn start(folder: &Path, prefix: &str, seed: u64, has_receipts: bool) -> Self {
+    pub(crate) fn start(folder: &Path, prefix: &str, seed: u64) -> Self {
         let (mut sessions, mut workloads) = (Sessions::new(folder, seed), JoinSet::new());
         let mut open = |name: &str| (format!("{prefix}{name}"), [(); 2].map(|()| sessions.open()));
         let ((key, producers), (_, consumers)) = (open("jobs"), open(""));
-        workloads.spawn_blocking(move || jobs::run(&key, producers, consumers, has_receipts));
+        workloads.spawn_blocking(move || jobs::run(&key, producers, consumers));
         let (key, movers) = open("moves");
         workloads.spawn_blocking(move || moves::run(&key, movers));
         let (key, clients) = open("stream");

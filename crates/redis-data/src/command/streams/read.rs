@@ -214,7 +214,7 @@ impl<'a> Read<'a> {
         (start, now_ms): (StreamId, u64),
         budget: &mut Budget,
     ) -> Result<Vec<Reply>, Refusal> {
-        let (repeated, replies) = self.history(stream, (group, consumer), start, budget)?;
+        let (repeated, replies) = self.history(stream, (&*group, consumer), start, budget)?;
         stream.see_consumer(group, consumer, now_ms, None);
         for pending in repeated {
             let deliveries = pending.deliveries.saturating_add(1);

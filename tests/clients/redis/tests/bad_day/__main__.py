@@ -2,7 +2,7 @@
 
 The mode `compare` runs the day on Redis and on three raftmap servers, and compares the counts after each phase.
 The mode `balance` does the same, but each connection of the library leads to a random server.
-The mode `kill` kills leaders of servers with --redis-receipts, and waits until every acknowledged job has run.
+The mode `kill` kills leaders, and waits until every acknowledged job has run.
 In all, each raftmap server must stay below 1 GiB. `wait` is the longest wait of a client that writes another key.
 
 RAFTMAP_BIN is the program (target/release/raftmap), REDIS_SERVER that of Redis (redis-server).
@@ -35,7 +35,7 @@ STORES: dict[str, Callable[[Path], Redis | Raftmap]] = {
     "redis": Redis,
     "compare": Raftmap,
     "balance": Balanced,
-    "kill": lambda folder: Raftmap(folder, "--redis-receipts"),
+    "kill": Raftmap,
 }
 MEMORY_MIB_MAX = 1024
 
