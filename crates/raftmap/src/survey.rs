@@ -395,7 +395,7 @@ fn poll<'a>(
             None => client.insert(connect(endpoint, security, timeout).await?),
         };
         let status = client.status().await.map_err(silence)?;
-        Ok(Answer { status, mark: client.cluster_mark(), client: client.pinned() })
+        Ok(Answer { status, mark: client.cluster_mark(), client: client.clone() })
     })
 }
 

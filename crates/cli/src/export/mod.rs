@@ -192,7 +192,7 @@ impl Export {
         let began = Instant::now();
         let mut sink = Sink::create(self.out.as_deref(), self.force)?;
         let (written, maps) = self.connect.block_on_while_printing(async {
-            let client = self.connect.client().await?.pinned();
+            let client = self.connect.client().await?;
             // The first line names the columns, and a pipe cannot start again.
             if marks == Marks::NotYet && !sink.restart()? && has_formula(&client, &range, self.encoding).await? {
                 lines.marks = Marks::InColumn;

@@ -214,7 +214,7 @@ impl Import {
                 existing = ExistingKeys::of_databases();
             }
             self.connect.block_on(async {
-                let client = self.connect.bulk_client().await?.pinned();
+                let client = self.connect.bulk_client().await?;
                 Ok(RedisCopy::new(
                     Features::of(&client).await?,
                     Limits::of(&client.map("")).await?,
@@ -280,7 +280,7 @@ impl Import {
         file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
 
         let counts = block_on_all_cores(self.connect.with_explanation(async {
-            let client = self.connect.bulk_client().await?.pinned();
+            let client = self.connect.bulk_client().await?;
             let client = map.as_ref().map_or(client.clone(), |map| client.map(map));
             let members = client.cluster_members().await.map_err(Failure::of_read)?;
             crate::client::features::check(&client, !self.connect.map()?.is_empty(), needed).await?;

@@ -121,7 +121,7 @@ impl Revert {
         let mut backup = Loaded::of(&file, part)?;
         self.connect.block_on(async {
             // The plan holds only for the cluster that it was made for.
-            let client = self.connect.bulk_client().await?.pinned();
+            let client = self.connect.bulk_client().await?;
             let maps = self.maps(&client, &backup).await?;
             if let Some(ordinary) = maps.iter().find(|map| !map.is_versioned()) {
                 let limit = Limits::exceeded_by(&client.map(ordinary.as_str()), 1, BATCH_BYTES_MAX).await?;

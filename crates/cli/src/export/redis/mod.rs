@@ -91,7 +91,7 @@ impl ForRedis<'_> {
         let (selection, began) = (Selection { maps: self.maps()?, range }, Instant::now());
         let mut sink = Sink::create(self.out, self.force)?;
         let (records, exported) = self.connect.block_on(async {
-            let client = self.connect.client().await?.map("").pinned();
+            let client = self.connect.client().await?.map("");
             let mut attempt = 1;
             loop {
                 match self.read(&client, &selection).await {

@@ -54,7 +54,7 @@ pub(super) fn run(
         |error| Failure::Failed(format!("{}\nNothing was written.", source::explain(&access, &error)));
     let began = Instant::now();
     connect.block_on(async {
-        let client = connect.cluster_client().await?.pinned();
+        let client = connect.cluster_client().await?;
         features::check_versions(&client).await?;
         if takes_over {
             return take_over::run(&access, &client, as_json).await;
