@@ -2,7 +2,6 @@
 //!
 //! A new call needs an implementation here, and a method of [`LocalService`] with a default.
 
-use std::sync::Arc;
 use std::time::Instant as StdInstant;
 
 use buffa::{Message, MessageField};
@@ -20,7 +19,7 @@ use tokio::time::Instant;
 
 use crate::local_service::{LocalAnswer, LocalMessages, LocalService, unsupported};
 use crate::message_stream::MessageStream;
-use crate::network::{Home, Link, Progress, request_bytes};
+use crate::network::{Link, Progress, request_bytes};
 use crate::retry::Failed;
 
 /// A request with one response.
@@ -337,14 +336,13 @@ impl Call for SummaryRequest {
 }
 
 impl Call for MembersRequest {
-    /// With the cluster that the members belong to, if that is certain.
-    type Response = (MembersResponse, Option<Arc<Home>>);
+    /// With whether they certainly belong to the client's cluster.
+    type Response = (MembersResponse, bool);
 
     const FAILURE_IS_HARMLESS: bool = true;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<Self::Response, Failed> {
-        let (members, is_own) = link.members(until).await?;
-        Ok((members, is_own.then(|| Arc::clone(link.home()))))
+        link.members(until).await
     }
 
     fn in_process<'a>(
@@ -353,7 +351,7 @@ impl Call for MembersRequest {
         deadline: StdInstant,
     ) -> LocalAnswer<'a, Self::Response> {
         let members = service.members(self.clone(), deadline);
-        Box::pin(async { Ok((members.await?, None)) })
+        Box::pin(async { Ok((members.await?, true)) })
     }
 }
 

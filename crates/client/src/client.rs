@@ -19,8 +19,8 @@ use crate::error::Error;
 use crate::local::Local;
 use crate::local_service::LocalService;
 use crate::messages::Messages;
-use crate::network::{Home, READS_MAX, Target};
-use crate::outside::{self, Access, Closure};
+use crate::network::{READS_MAX, Target};
+use crate::outside::{self, Closure};
 use crate::passengers::Passengers;
 use crate::queues::Queues;
 use crate::retry::{Failed, History, Next};
@@ -36,8 +36,6 @@ pub struct Client {
     inner: Arc<Inner>,
     /// The name of the map; empty for the default one.
     map: Arc<str>,
-    /// See [`Self::pinned`].
-    pin: Option<Arc<Home>>,
 }
 
 /// What the clients of all maps share.
@@ -51,7 +49,7 @@ struct Inner {
     queues: Queues,
     passengers: Passengers,
     write_limit: WriteLimit,
-    /// [`Home::written`] of an embedded node's client.
+    /// See [`Client::last_written`].
     written: AtomicU64,
 }
 
@@ -78,7 +76,7 @@ impl Client {
             write_limit,
             written: 0.into(),
         };
-        Self { inner: Arc::new(inner), map: Arc::default(), pin: None }
+        Self { inner: Arc::new(inner), map: Arc::default() }
     }
 
     /// Returns a client for the map `name` of the same cluster. It is cheap to create, since it shares the connections,
@@ -94,28 +92,7 @@ impl Client {
     /// ```
     #[must_use]
     pub fn map(&self, name: impl AsRef<str>) -> Self {
-        Self { inner: Arc::clone(&self.inner), map: name.as_ref().into(), pin: self.pin.clone() }
-    }
-
-    /// Returns a client for calls that depend on each other. They fail if a new or restored cluster replaces the
-    /// current one.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn pinned(&self) -> Self {
-        Self { pin: self.pin.clone().or_else(|| self.servers().home()), ..self.clone() }
-    }
-
-    /// Whether this client is pinned to a cluster that was replaced.
-    pub(crate) fn is_stranded(&self) -> bool {
-        self.pin.as_deref().is_some_and(Home::is_left)
-    }
-
-    /// Waits until [`Self::is_stranded`].
-    pub(crate) async fn stranded(&self) {
-        match &self.pin {
-            Some(home) => home.left().await,
-            None => std::future::pending().await,
-        }
+        Self { inner: Arc::clone(&self.inner), map: name.as_ref().into() }
     }
 
     /// The name of this client's map, for requests.
@@ -139,25 +116,24 @@ impl Client {
         Arc::ptr_eq(&self.inner, &other.inner)
     }
 
-    fn written_in<'a>(&'a self, home: Option<&'a Home>) -> &'a AtomicU64 {
-        home.map_or(&self.inner.written, |home| &home.written)
-    }
-
     /// The revision of the last write that was acknowledged to this client or a clone.
-    pub(crate) fn last_written(&self) -> u64 {
-        self.written_in(self.servers().home().as_deref()).load(Ordering::Relaxed)
+    #[doc(hidden)]
+    pub fn last_written(&self) -> u64 {
+        self.inner.written.load(Ordering::Relaxed)
     }
 
     fn identity(&self) -> usize {
         Arc::as_ptr(&self.inner).addr()
     }
 
-    pub(crate) fn closure<F>(&self, closure: &F) -> Closure {
-        Closure::of(self.identity(), closure)
+    /// Marks the closure of an update or a transaction of this client.
+    pub(crate) fn closure(&self) -> Closure {
+        Closure::of(self.identity())
     }
 
-    pub(crate) fn warn_in_closure(&self, access: Access) {
-        outside::check(self.identity(), &self.map, access);
+    /// Fails within the closure of an update or a transaction of this client.
+    pub(crate) fn check_outside_closure(&self) -> Result<(), Error> {
+        outside::check(self.identity())
     }
 
     pub(crate) fn servers(&self) -> &Servers {
@@ -170,9 +146,9 @@ impl Client {
     }
 
     /// The attempts of a call that starts now.
-    pub(crate) fn attempts(&self, timeout: Option<Duration>) -> Attempts<'_> {
-        self.warn_in_closure(Access::Read);
-        Attempts::new(self, self.timeouts(timeout))
+    pub(crate) fn attempts(&self, timeout: Option<Duration>) -> Result<Attempts<'_>, Error> {
+        self.check_outside_closure()?;
+        Ok(Attempts::new(self, self.timeouts(timeout)))
     }
 
     /// Makes a call that is safe to repeat, and retries it until a server responds.
@@ -204,7 +180,7 @@ impl Client {
         bytes: usize,
         timeout: Duration,
     ) -> Result<C::Response, Error> {
-        let mut attempts = self.attempts(Some(timeout));
+        let mut attempts = self.attempts(Some(timeout))?;
         loop {
             match attempts.call(&request, Target::Leader, bytes).await {
                 Ok(response) => return Ok(response),
@@ -222,7 +198,7 @@ impl Client {
         timeout: Option<Duration>,
         message_timeout: Duration,
     ) -> Result<Messages<C::Message>, Error> {
-        let mut attempts = self.attempts(timeout);
+        let mut attempts = self.attempts(timeout)?;
         loop {
             match attempts.open(request, target, message_timeout).await {
                 Ok(messages) => return Ok(messages),
@@ -238,7 +214,7 @@ impl Client {
         target: Target,
         timeout: Option<Duration>,
     ) -> Result<Response, Error> {
-        let mut attempts = self.attempts(timeout);
+        let mut attempts = self.attempts(timeout)?;
         // The wait for a permit comes first, so that it does not count towards the timeout of an attempt.
         let _permit = match self.servers().reads().map(|reads| (reads, reads.try_acquire())) {
             Some((reads, Err(_))) => Some(Box::pin(read_permit(reads, &mut attempts)).await?),
@@ -264,7 +240,6 @@ impl Client {
         loop {
             let sequence = sessions.sequence(|| async {
                 self.servers().check_isolation()?;
-                // Other calls wait for this session, so the pin of this one does not count.
                 let server = self.servers().pick(Target::Leader, attempts.deadline).await;
                 match server.call(&request, attempts.attempt_deadline(0)).await {
                     Ok(opened) => Ok(opened),
@@ -322,7 +297,7 @@ impl Client {
         request: &mut W,
         timeouts: Timeouts,
     ) -> Result<W::Response, Error> {
-        self.warn_in_closure(Access::Write);
+        self.check_outside_closure()?;
         let mut attempts = Attempts::new(self, timeouts);
         let bytes = request.bytes();
         // The write waits for a permit before it takes a sequence number, so that it does not delay later writes.
@@ -337,10 +312,9 @@ impl Client {
             };
             loop {
                 request.set_session(sequence.tag());
-                let home = self.servers().home();
                 let failed = match attempts.call(&*request, Target::Leader, bytes).await {
                     Ok(response) => {
-                        self.written_in(home.as_deref()).fetch_max(W::revision(&response), Ordering::Relaxed);
+                        self.inner.written.fetch_max(W::revision(&response), Ordering::Relaxed);
                         return Ok(response);
                     }
                     Err(failed) => failed,
@@ -395,11 +369,6 @@ impl<'a> Attempts<'a> {
         self.deadline.min(Instant::now() + self.timeouts.attempt + sending_time(bytes))
     }
 
-    /// Call it after the server is chosen: if the client has not moved by then, the server is of the pinned cluster.
-    fn check_pin(&self) -> Result<(), Failed> {
-        if self.client.is_stranded() { Err(Failed::cluster_replaced()) } else { Ok(()) }
-    }
-
     /// Makes one attempt: sends `request`, which has about `bytes` bytes, to a server and waits for the response.
     pub(crate) async fn call<C: Call>(
         &self,
@@ -409,7 +378,6 @@ impl<'a> Attempts<'a> {
     ) -> Result<C::Response, Failed> {
         self.client.servers().check_isolation()?;
         let server = self.client.servers().pick(target, self.deadline).await;
-        self.check_pin()?;
         let response = server.call(request, self.attempt_deadline(bytes)).await;
         match response {
             Ok(response) => Ok(response),
@@ -425,7 +393,7 @@ impl<'a> Attempts<'a> {
             return Failed { next: Next::Again, ..failed };
         }
         self.record_failure(server, &failed);
-        failed
+        self.client.servers().explained(failed)
     }
 
     /// Makes one attempt to open a stream of messages, each of which may take up to `message_timeout`.
@@ -437,7 +405,6 @@ impl<'a> Attempts<'a> {
     ) -> Result<Messages<C::Message>, Failed> {
         self.client.servers().check_isolation()?;
         let server = self.client.servers().pick(target, self.deadline).await;
-        self.check_pin()?;
         let opened = Messages::open(server.clone(), request, self.attempt_deadline(0), message_timeout).await;
         match opened {
             Ok(messages) => Ok(messages),

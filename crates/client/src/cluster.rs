@@ -52,7 +52,7 @@ impl Client {
     /// What the client knows of its cluster's identity.
     #[doc(hidden)]
     pub fn cluster_mark(&self) -> ClusterMark {
-        self.servers().home().map(|home| home.mark()).unwrap_or_default()
+        self.servers().mark()
     }
 
     /// Calls `Contents/Summary`.
@@ -124,9 +124,9 @@ impl Client {
     }
 
     async fn request_members(&self) -> Result<v1::MembersResponse, Error> {
-        let (members, home) = self.call(v1::MembersRequest::default()).await?;
-        if let Some(home) = home {
-            self.servers().adopt(&home, &members);
+        let (members, is_own) = self.call(v1::MembersRequest::default()).await?;
+        if is_own {
+            self.servers().adopt(&members);
         }
         Ok(members)
     }

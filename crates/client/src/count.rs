@@ -34,7 +34,7 @@ impl Scan<'_> {
         let request = CountRequest { request_id, start, end, consistency, min_revision, map };
         let timeout = self.client.timeouts(self.timeout).call;
         let opening = self.opening().await?;
-        let (mut attempts, mut is_repeated) = (self.client.attempts(self.timeout), false);
+        let (mut attempts, mut is_repeated) = (self.client.attempts(self.timeout)?, false);
         loop {
             let failed = match attempts.open(&request, self.freshness.target(), timeout).await {
                 Ok(counts) => match last_of(counts).await {
@@ -42,7 +42,7 @@ impl Scan<'_> {
                     Err(failed) => {
                         // Its progress may have taken the whole timeout.
                         if !std::mem::replace(&mut is_repeated, true) {
-                            attempts = self.client.attempts(self.timeout);
+                            attempts = self.client.attempts(self.timeout)?;
                         }
                         failed.without_effect()
                     }

@@ -39,7 +39,8 @@ pub struct Cause {
     /// [`Code::UNAUTHENTICATED`] if either side rejected the other's certificate. `None` if no server responded, for
     /// example because the connection was lost.
     pub code: Option<Code>,
-    /// For [`Code::INVALID`] and [`Code::TOO_LARGE`]: the invalid field of the request. Otherwise empty.
+    /// For [`Code::INVALID`] and [`Code::TOO_LARGE`]: the invalid field of the request. `raftmap-cluster`, with
+    /// [`Code::NODE_UNFIT`], if the servers are not known to belong to the client's cluster. Otherwise empty.
     pub field: String,
     /// For [`Code::TOO_LARGE`] and [`Code::OVERLOADED`]: the limit that was exceeded. Otherwise 0.
     pub limit: u64,

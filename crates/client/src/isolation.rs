@@ -1,6 +1,8 @@
 //! Keeps a test from real clusters while its test server runs.
 //!
-//! The tests of one program run in parallel, each on its own runtime. So an isolation covers only that runtime.
+//! Other machines, and the ports of `RAFTMAP_ENDPOINTS`, are refused in the whole process, since a test can start
+//! threads with runtimes of their own. Earlier clients of other local ports are refused only on the test's runtime:
+//! elsewhere, they may belong to a test that runs in parallel.
 
 use std::env;
 use std::net::IpAddr;
@@ -59,13 +61,14 @@ pub(crate) fn refusal(endpoints: &[Endpoint], created: Instant) -> Option<String
     if !HAS_TESTS.load(Ordering::Relaxed) {
         return None;
     }
-    let runtime = Handle::try_current().ok()?.id();
+    let runtime = Handle::try_current().ok().map(|runtime| runtime.id());
     let tests = tests();
-    let first = tests.iter().find(|test| test.runtime == runtime)?;
+    let own = tests.iter().find(|test| Some(test.runtime) == runtime);
+    let real_ports = &own.or(tests.first())?.real_ports;
     let is_allowed = |endpoint: &Endpoint| {
         let (host, port) = endpoint.address();
         let is_local = host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-        let is_tests_own = created >= first.began && !first.real_ports.contains(&port);
+        let is_tests_own = own.is_none_or(|own| created >= own.began) && !real_ports.contains(&port);
         is_local && (is_tests_own || tests.iter().any(|test| test.server_port == port))
     };
     let refused = endpoints.iter().find(|endpoint| !is_allowed(endpoint))?.as_str();

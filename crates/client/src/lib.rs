@@ -40,7 +40,7 @@
 //! has passed: [`DEFAULT_TIMEOUT`], unless set by [`Builder::timeout`] or for one call.
 //!
 //! The endpoints given to [`Client::connect`] need not stay valid: the client learns the current members and the leader
-//! from all servers.
+//! from all servers. It never changes its cluster: while only another one responds, calls fail with [`Error::NotApplied`].
 //!
 //! Concurrent calls to a server share one HTTP/2 stream. Calls made while a message is being sent are batched into the
 //! next one. Large requests, scans and watches use streams of their own on the same connection. After a minute without

@@ -8,6 +8,7 @@
 
 use std::future::IntoFuture;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +23,7 @@ use crate::clock::Moment;
 use crate::error::{Cause, Error};
 use crate::timeouts::TIMEOUT_MAX;
 use crate::txn::{Expected, Operation, Txn};
+use crate::typed::quoted;
 
 /// The default lease time.
 const TTL: Duration = Duration::from_secs(15);
@@ -126,14 +128,13 @@ impl LockRequest<'_> {
         let mut wait_at_server = if client.contended().has(&name) { left() } else { Duration::ZERO };
         loop {
             let sent = Moment::now();
-            let pinned = client.pinned();
             let take = Operation::put_with_ttl(key.clone(), value.clone(), ttl);
             let mut attempt = Attempt { client, key: &key, unique_value: unique_value.clone() };
             let taken =
-                pinned.txn().when(key.clone(), Expected::Absent).then(take).wait(wait_at_server).await;
+                client.txn().when(key.clone(), Expected::Absent).then(take).wait(wait_at_server).await;
             match taken {
                 Ok(answer) if answer.succeeded => {
-                    let held = Held { client: pinned, key: key.clone(), token: answer.revision, ttl };
+                    let held = Held { client: client.clone(), key: key.clone(), token: answer.revision, ttl };
                     // The lease began when the server applied the request, which may have been right after it was sent.
                     // If that is long ago, renew it.
                     let is_fresh = sent.elapsed() < ttl / RENEWALS;
@@ -149,11 +150,6 @@ impl LockRequest<'_> {
                 Ok(_) => {
                     attempt.unique_value = None;
                     client.contended().add(&name);
-                }
-                // Whatever the old cluster did with the request, this program has no lock in the new one.
-                Err(_) if pinned.is_stranded() && !client.is_stranded() => {
-                    (attempt.unique_value, wait_at_server) = (None, Duration::ZERO);
-                    continue;
                 }
                 Err(error) => {
                     if !error.maybe_applied() {
@@ -218,7 +214,6 @@ fn not_free(key: &Bytes, wait: Duration) -> Error {
 /// The identity and lease time of an acquired lock, which the lock shares with its renewal task.
 #[derive(Clone)]
 struct Held {
-    /// Pinned: a restored cluster may have the key with this token, although the lock has had other holders since.
     client: Client,
     key: Bytes,
     token: u64,
@@ -228,7 +223,17 @@ struct Held {
 impl Held {
     /// A transaction that is applied only while the lock is held.
     fn txn(&self) -> Txn<'_> {
-        self.client.txn().when(self.key.clone(), Expected::Revision(self.token)).unmet_if_stranded()
+        self.client.txn().when(self.key.clone(), Expected::Revision(self.token))
+    }
+
+    /// See [`Lock::end`].
+    async fn end(&self, after: Option<Duration>) -> Result<bool, Error> {
+        let key = self.key.clone();
+        let operation = match after {
+            Some(time) => Operation::extend(key, time),
+            None => Operation::delete(key),
+        };
+        Ok(self.txn().then(operation).await?.succeeded)
     }
 
     /// The time until which the lock counts as held after a renewal that was sent at `renewed`. A third of the lease
@@ -268,19 +273,21 @@ struct Lease {
 }
 
 /// A lock held by this program. It is renewed in the background until it is [released](Self::release), dropped or
-/// [lost](Self::lost). Dropping it releases it in the background.
+/// [lost](Self::lost). Dropping it releases it in the background, but only [`Self::release`] can report a loss.
 pub struct Lock {
     held: Held,
     lease: watch::Receiver<Lease>,
     renewing: JoinHandle<()>,
     is_released: bool,
+    /// Whether the program has been told that the lock is lost.
+    is_loss_seen: AtomicBool,
 }
 
 impl Lock {
     fn keep(held: Held, renewed: Moment) -> Self {
         let (sender, lease) = watch::channel(Lease { renewed, is_lost: false });
         let renewing = tokio::spawn(keep_renewed(held.clone(), sender));
-        Self { held, lease, renewing, is_released: false }
+        Self { held, lease, renewing, is_released: false, is_loss_seen: false.into() }
     }
 
     /// Returns the key of the lock.
@@ -314,18 +321,31 @@ impl Lock {
             let until = self.held.until(lease.borrow_and_update().renewed);
             tokio::select! {
                 // The sender is dropped with its runtime. Then the lock is not renewed any more.
-                changed = lease.changed() => if changed.is_err() { return },
+                changed = lease.changed() => if changed.is_err() { break },
                 () = until.wait() => {}
-                () = self.held.client.stranded() => {}
             }
         }
+        self.is_loss_seen.store(true, Ordering::Relaxed);
     }
 
     /// Returns whether the lock is lost or may be lost; see [`Self::lost`]. The result is right even if the program's
     /// other tasks could not run or the machine was suspended.
     pub fn is_lost(&self) -> bool {
+        let is_lost = self.may_be_lost();
+        self.is_loss_seen.fetch_or(is_lost, Ordering::Relaxed) || is_lost
+    }
+
+    /// Like [`Self::is_lost`], without telling the program.
+    fn may_be_lost(&self) -> bool {
         let lease = self.lease.borrow();
-        lease.is_lost || self.held.client.is_stranded() || self.held.until(lease.renewed) <= Moment::now()
+        lease.is_lost || self.held.until(lease.renewed) <= Moment::now()
+    }
+
+    /// The error that tells the program of the loss.
+    pub(crate) fn report_loss(&self, consequence: &str) -> Error {
+        self.is_loss_seen.store(true, Ordering::Relaxed);
+        let reason = format!("the lock {} is lost, {consequence}", quoted(self.key()));
+        Error::NotApplied(Box::new(Cause { reason, ..Cause::default() }))
     }
 
     /// The time at which the lease ends unless it is renewed. If the lock was lost, others may take it earlier.
@@ -334,31 +354,55 @@ impl Lock {
         self.lease.borrow().renewed + self.held.ttl
     }
 
-    /// Releases the lock, so that others can take it immediately. Does nothing if the lock was lost.
+    /// Releases the lock, so that others can take it immediately.
     ///
     /// # Errors
-    /// If the servers could not be reached or rejected the request. Then the lock stays taken until its lease ends.
-    pub async fn release(mut self) -> Result<(), Error> {
-        self.renewing.abort();
-        let released = release(&self.held).await;
-        // Only now, so that a cancelled call still releases the lock.
-        self.is_released = true;
-        released
+    /// If the lock was lost, unless [`Self::lost`], [`Self::is_lost`] or [`Self::transaction`] has already said so. The
+    /// work under the lock may then have overlapped with that of another holder.
+    ///
+    /// Also if the servers could not be reached or rejected the request. Then the lock stays taken until its lease ends.
+    pub async fn release(self) -> Result<(), Error> {
+        self.end_and_report(None).await
     }
 
-    /// Lets the lock expire after `time`, even if this program exits before. It stays taken until then. Does nothing if
-    /// the lock was lost.
+    /// Lets the lock expire after `time`, even if this program exits before. It stays taken until then.
     ///
     /// # Errors
-    /// If the servers could not be reached or rejected the request. Then the lock stays taken until its lease ends.
-    pub async fn release_after(mut self, time: Duration) -> Result<(), Error> {
-        self.is_released = true;
-        // A later renewal would replace this expiry time.
+    /// Those of [`Self::release`].
+    pub async fn release_after(self, time: Duration) -> Result<(), Error> {
+        self.end_and_report(Some(time)).await
+    }
+
+    async fn end_and_report(mut self, after: Option<Duration>) -> Result<(), Error> {
+        self.held.client.check_outside_closure()?;
+        let may_be_lost = self.may_be_lost();
+        let ended = self.end(after).await;
+        // A token never returns, so a lock that the servers still had was held all the time.
+        let is_lost = ended.as_ref().map_or(may_be_lost, |was_held| !was_held);
+        if is_lost && !self.is_loss_seen.load(Ordering::Relaxed) {
+            return Err(self.report_loss(UNNOTICED));
+        }
+        ended.map(drop)
+    }
+
+    /// Releases the lock now, or `after` a time. Returns whether it was still held.
+    ///
+    /// # Errors
+    /// If the servers could not be reached or rejected the request.
+    #[doc(hidden)]
+    pub async fn end(&mut self, after: Option<Duration>) -> Result<bool, Error> {
+        // A later renewal would replace the expiry time.
         self.renewing.abort();
-        let extend = Operation::extend(self.held.key.clone(), time);
-        self.held.txn().then(extend).await.map(drop)
+        // A cancelled call must still release the lock, unless it is to stay.
+        self.is_released = after.is_some();
+        let ended = self.held.end(after).await;
+        self.is_released = true;
+        ended
     }
 }
+
+const UNNOTICED: &str = "so another program may have held it during this work: check what the work has done, and write \
+                         through `Lock::transaction`";
 
 async fn keep_renewed(held: Held, lease: watch::Sender<Lease>) {
     loop {
@@ -380,10 +424,6 @@ async fn keep_renewed(held: Held, lease: watch::Sender<Lease>) {
     }
 }
 
-async fn release(held: &Held) -> Result<(), Error> {
-    held.txn().then(Operation::delete(held.key.clone())).await.map(drop)
-}
-
 impl Drop for Lock {
     /// Releases the lock in the background, if the runtime still runs.
     fn drop(&mut self) {
@@ -391,8 +431,12 @@ impl Drop for Lock {
         if !self.is_released
             && let Ok(runtime) = Handle::try_current()
         {
-            let held = self.held.clone();
-            runtime.spawn(async move { release(&held).await });
+            let (held, is_loss_seen) = (self.held.clone(), *self.is_loss_seen.get_mut());
+            runtime.spawn(async move {
+                if held.end(None).await == Ok(false) && !is_loss_seen {
+                    tracing::warn!("the dropped lock {} was lost, {UNNOTICED}", quoted(&held.key));
+                }
+            });
         }
     }
 }
@@ -400,7 +444,7 @@ impl Drop for Lock {
 #[cfg(test)]
 mod tests {
     use std::future::{pending, ready};
-    use std::sync::atomic::{AtomicUsize, Ordering};
+    use std::sync::atomic::AtomicUsize;
     use std::time::Instant;
 
     use raftmap_proto::v1::tagged_request::Request;
@@ -558,6 +602,14 @@ mod tests {
         let lost = async { tokio::time::timeout(LONG, lock.lost()).await };
         assert!(tokio::join!(lost, wake).0.is_ok());
         assert!(lock.is_lost());
+    }
+
+    #[tokio::test]
+    async fn a_late_release_succeeds_if_the_servers_still_had_the_lock() {
+        let lock = locked(&Arc::default(), HOUR).await;
+        suspend(HOUR * 3 / 4);
+        assert!(lock.may_be_lost());
+        lock.release().await.unwrap();
     }
 
     /// The server may have renewed the lock as soon as the request was sent, so others may take it an hour after that.

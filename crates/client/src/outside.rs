@@ -1,19 +1,17 @@
-//! Warns if the closure of an update or a transaction calls its client directly.
+//! Refuses a direct call of the client in the closure of an update or a transaction.
 //!
-//! Such a call is not part of the commit: a read can be outdated by then, and a write is repeated at each conflict. It
-//! keeps its effect, because programs rely on that, for example to record a failed login.
+//! Such a call would not be part of the commit: a read could be outdated by then, and a write would be repeated at each
+//! conflict.
 
-use std::any::type_name;
-use std::collections::BTreeSet;
-use std::sync::{Mutex, PoisonError};
+use raftmap_proto::v1::failure::Code;
 
-use tracing::Level;
+use crate::error::{Cause, Error};
 
 tokio::task_local! {
     static RUNNING: Option<Closure>;
 }
 
-/// Runs `future` within the closure of a transaction, but not as a part of it, and without a warning. Its writes take
+/// Lets `future` call the client within the closure of a transaction, which is otherwise refused. Its writes take
 /// effect at once, and again whenever the closure runs again. The commit does not depend on its reads.
 ///
 /// ```no_run
@@ -31,24 +29,16 @@ pub fn outside_transaction<F: IntoFuture>(future: F) -> impl Future<Output = F::
     RUNNING.scope(None, future.into_future())
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Access {
-    Read,
-    Write,
-}
-
 /// The closure of an update or a transaction.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Closure {
     /// The identity of its client.
     client: usize,
-    /// The function that contains it. An `async fn` cannot learn its caller's line.
-    site: &'static str,
 }
 
 impl Closure {
-    pub(crate) fn of<F>(client: usize, _closure: &F) -> Self {
-        Self { client, site: type_name::<F>().trim_end_matches("::{{closure}}") }
+    pub(crate) fn of(client: usize) -> Self {
+        Self { client }
     }
 
     pub(crate) fn call<T>(self, closure: impl FnOnce() -> T) -> T {
@@ -60,35 +50,16 @@ impl Closure {
     }
 }
 
-pub(crate) fn check(client: usize, map: &str, access: Access) {
-    match warning(client, map, access) {
-        Some(warning) if tracing::enabled!(Level::WARN) => tracing::warn!("{warning}"),
-        // Many programs and most tests have no subscriber.
-        Some(warning) => eprintln!("warning: {warning}"),
-        None => {}
+/// Fails within a closure of this client.
+pub(crate) fn check(client: usize) -> Result<(), Error> {
+    if RUNNING.try_get().ok().flatten() != Some(Closure::of(client)) {
+        return Ok(());
     }
-}
-
-/// A closure gets one for its reads, and one for its writes.
-fn warning(client: usize, map: &str, access: Access) -> Option<String> {
-    static WARNED: Mutex<BTreeSet<(&str, Access)>> = Mutex::new(BTreeSet::new());
-    let running = RUNNING.try_with(|running| *running).ok().flatten();
-    let site = running.filter(|closure| closure.client == client)?.site;
-    if !WARNED.lock().unwrap_or_else(PoisonError::into_inner).insert((site, access)) {
-        return None;
-    }
-    let (verb, danger, instead) = match access {
-        Access::Read => ("reads", "its commit does not depend on that", "`tx.get` or `tx.scan`"),
-        Access::Write => (
-            "writes",
-            "that stays after a failure, and is repeated at a conflict",
-            "`tx.insert` or `tx.remove`",
-        ),
-    };
-    Some(format!(
-        "a closure in {site} {verb} the map {map:?} outside of its transaction, and {danger}: use {instead} in \
-         `Client::transaction`, or `outside_transaction(...)` if this is meant"
-    ))
+    let reason = "the closure of an update or a transaction calls the client directly, so the call would not be part \
+                  of the commit: use `tx` in `Client::transaction`, or wrap the call in `outside_transaction(...)` if \
+                  it is meant to run at each attempt";
+    let cause = Cause { reason: reason.to_owned(), code: Some(Code::INVALID), ..Cause::default() };
+    Err(Error::NotApplied(Box::new(cause)))
 }
 
 #[cfg(test)]
@@ -96,19 +67,14 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_the_closure_s_own_calls_of_its_own_client_warn_and_only_once() {
-        let closure = Closure::of(1, &|| ());
-        let write = async |client| warning(client, "wallets", Access::Write);
+    async fn only_the_closure_s_own_calls_of_its_own_client_are_refused() {
+        let is_refused = async |client| check(client).is_err();
         let body = async {
-            assert_eq!(write(2).await, None);
-            assert_eq!(outside_transaction(write(1)).await, None);
-            assert_eq!(tokio::spawn(write(1)).await.unwrap(), None);
-            let first = write(1).await.unwrap();
-            assert!(first.contains("and_only_once writes") && first.contains("`tx.insert`"), "{first}");
-            assert_eq!(write(1).await, None);
-            assert!(warning(1, "wallets", Access::Read).unwrap().contains("`tx.get`"));
+            assert!(is_refused(1).await && !is_refused(2).await);
+            assert!(!outside_transaction(is_refused(1)).await);
+            assert!(!tokio::spawn(is_refused(1)).await.unwrap());
         };
-        let beside = async { assert_eq!(write(1).await, None) };
-        tokio::join!(closure.run(body), beside);
+        let beside = async { assert!(!is_refused(1).await) };
+        tokio::join!(Closure::of(1).run(body), beside);
     }
 }

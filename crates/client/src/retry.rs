@@ -7,6 +7,7 @@ use raftmap_proto::v1::Failure;
 use raftmap_proto::v1::failure::{Code, Outcome};
 
 use crate::error::{AccessRefusal, Cause, Error};
+use crate::network::CLUSTER_HEADER;
 use crate::validity;
 
 /// The longest pause before an attempt, unless a server requests a longer one.
@@ -44,6 +45,8 @@ pub(crate) struct Failed {
     pub(crate) needs_more_time: bool,
     /// Whether a certificate has expired, or is not valid yet.
     pub(crate) has_invalid_dates: bool,
+    /// Whether only servers of another cluster respond.
+    pub(crate) meets_other_cluster: bool,
 }
 
 impl Failed {
@@ -55,6 +58,7 @@ impl Failed {
             leader: None,
             retry_after: Duration::ZERO,
             has_invalid_dates: false,
+            meets_other_cluster: false,
             needs_more_time: false,
         }
     }
@@ -69,10 +73,17 @@ impl Failed {
         Self::not_sent(server, "this address leads to another cluster")
     }
 
-    /// The request was not sent, because it is only valid in a cluster that the client has left.
-    pub(crate) fn cluster_replaced() -> Self {
-        let reason = "the cluster was replaced by a new or restored one meanwhile: start again";
-        Self { next: Next::End, ..Self::not_sent("", reason) }
+    /// The same failure, while only the servers of another cluster respond, at these `endpoints`.
+    pub(crate) fn meeting_only(self, endpoints: &[String]) -> Self {
+        let reason = format!(
+            "the servers at {} belong to another cluster, and this client stays with its own: if the cluster was \
+             restored or replaced on purpose, restart the program",
+            endpoints.join(", ")
+        );
+        // The code and the field with which such a server refuses a request.
+        let (code, field) = (Some(Code::NODE_UNFIT), CLUSTER_HEADER.to_owned());
+        let cause = Box::new(Cause { reason, code, field, ..Cause::default() });
+        Self { cause, meets_other_cluster: true, ..self }
     }
 
     /// The connection failed because one side rejected the other's certificate.
@@ -131,6 +142,7 @@ impl Failed {
                 .filter(|leader| !leader.is_empty() && !leader.eq_ignore_ascii_case(server)),
             retry_after: Duration::from_millis(failure.retry_after_ms.into()).min(RETRY_AFTER_MAX),
             has_invalid_dates: false,
+            meets_other_cluster: false,
             needs_more_time: code == Some(Code::DEADLINE),
         };
         // The next attempt starts at the end of the queue.

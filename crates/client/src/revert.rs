@@ -3,7 +3,7 @@
 use std::time::Instant as StdInstant;
 
 use bytes::Bytes;
-use raftmap_proto::v1::{self, EtcdChange, SwapEtcdRequest, TimeRequest};
+use raftmap_proto::v1::{self, EtcdChange, MapKeys, MultiGetRequest, SwapEtcdRequest, TimeRequest};
 use tokio::time::Instant;
 
 use crate::calls::Call;
@@ -44,8 +44,12 @@ impl Call for TimeRequest {
         Ok(link.unary::<v1::TimeResponse>(v1::REVERT_TIME_SPEC, self, until).await?.cluster_time_ms)
     }
 
-    fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, u64> {
-        unsupported("a revert needs the client port")
+    fn in_process<'a>(&self, service: &'a dyn LocalService, deadline: StdInstant) -> LocalAnswer<'a, u64> {
+        // The response for any key has the time.
+        let maps = vec![MapKeys { map: String::new(), keys: vec![Bytes::from_static(&[0])] }];
+        let got =
+            service.get_from_maps(MultiGetRequest { maps, ..MultiGetRequest::default() }, false, deadline);
+        Box::pin(async { Ok(got.await?.cluster_time_ms) })
     }
 }
 

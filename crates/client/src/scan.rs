@@ -136,7 +136,7 @@ impl Scan<'_> {
         let mut opening = self.opening().await?;
         let (request, progress, target) = (self.request(), Progress::default(), self.freshness.target());
         let (page_timeout, mut attempts) =
-            (self.client.timeouts(self.timeout).call, self.client.attempts(self.timeout));
+            (self.client.timeouts(self.timeout).call, self.client.attempts(self.timeout)?);
         let read = Read { scan: &request, first_page_bytes: self.first_page_bytes, progress: &progress };
         let (pages, permit) = loop {
             match attempts.open(&read, target, page_timeout).await {
@@ -152,7 +152,7 @@ impl Scan<'_> {
         drop(opening);
         let Self { client, freshness, timeout, resumes, .. } = self;
         let may_resume = !request.elements;
-        let rest = resumes.then(|| Box::new(Rest { client: client.pinned(), request, freshness, timeout }));
+        let rest = resumes.then(|| Box::new(Rest { client: client.clone(), request, freshness, timeout }));
         Ok(Pages { pages, progress, state: State::Reading, rest, may_resume, _permit: permit })
     }
 

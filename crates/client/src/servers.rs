@@ -10,7 +10,7 @@ use crate::calls::{Call, StreamingCall};
 use crate::isolation;
 use crate::local::Local;
 use crate::message_stream::MessageStream;
-use crate::network::{Cluster, Home, Link, Refresher, Target};
+use crate::network::{Cluster, ClusterMark, Link, Refresher, Target};
 use crate::retry::{Failed, Next};
 
 pub(crate) enum Servers {
@@ -64,17 +64,26 @@ impl Servers {
     }
 
     /// Updates the known members from a server's response.
-    pub(crate) fn adopt(&self, home: &Home, members: &MembersResponse) {
+    pub(crate) fn adopt(&self, members: &MembersResponse) {
         if let Self::Remote { cluster, .. } = self {
-            cluster.adopt_from(home, members);
+            cluster.adopt(members);
         }
     }
 
-    /// The cluster that the client uses now. That of a server in this process never changes.
-    pub(crate) fn home(&self) -> Option<Arc<Home>> {
+    /// What is known of the cluster's identity. Nothing for a server in this process, whose cluster cannot change.
+    pub(crate) fn mark(&self) -> ClusterMark {
         match self {
-            Self::Remote { cluster, .. } => Some(cluster.home()),
-            Self::Local(_) => None,
+            Self::Remote { cluster, .. } => cluster.mark(),
+            Self::Local(_) => ClusterMark::default(),
+        }
+    }
+
+    /// If only another cluster responds, makes that the cause. It explains more than the failure at one address.
+    pub(crate) fn explained(&self, failed: Failed) -> Failed {
+        let Self::Remote { cluster, .. } = self else { return failed };
+        match cluster.foreign_endpoints() {
+            Some(endpoints) if failed.next == Next::Elsewhere => failed.meeting_only(&endpoints),
+            _ => failed,
         }
     }
 
@@ -109,14 +118,6 @@ impl Server {
         match self {
             Self::Remote(link) => link.server(),
             Self::Local(_) => "",
-        }
-    }
-
-    /// See [`Servers::home`].
-    pub(crate) fn home(&self) -> Option<Arc<Home>> {
-        match self {
-            Self::Remote(link) => Some(Arc::clone(link.home())),
-            Self::Local(_) => None,
         }
     }
 

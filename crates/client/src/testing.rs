@@ -36,7 +36,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// An empty, temporary server on free ports of this machine, without TLS.
 ///
 /// Keep it in a variable until the test ends. When it is dropped, or this process is killed, the server exits and deletes
-/// its data. Until then, clients that may lead to a real cluster fail on the runtime that has started it.
+/// its data. Until then, clients that may lead to a real cluster fail, in all threads of this process.
 #[must_use = "the server stops when this is dropped"]
 pub struct TestServer {
     // Dropped before the process, so that it does not try to reconnect.

@@ -210,7 +210,7 @@ impl Client {
     /// Creates a transaction. Add conditions and operations, then await it.
     pub fn txn(&self) -> Txn<'_> {
         let request = TxnRequest { map: self.map_name().to_string(), ..TxnRequest::default() };
-        Txn { client: self, request, wait: Duration::ZERO, is_unmet_if_stranded: false, timeout: None }
+        Txn { client: self, request, wait: Duration::ZERO, timeout: None }
     }
 
     /// The same as [`Self::txn`], under the name that it has in the clients for Python and JavaScript.
@@ -243,7 +243,6 @@ pub struct Txn<'a> {
     request: TxnRequest,
     wait: Duration,
     timeout: Option<Duration>,
-    is_unmet_if_stranded: bool,
 }
 
 impl Txn<'_> {
@@ -297,12 +296,6 @@ impl Txn<'_> {
         self
     }
 
-    /// If the client is pinned to a cluster that was replaced, the conditions count as unmet. With
-    /// [`Self::otherwise`], whose operations cannot run, it remains an error.
-    pub(crate) fn unmet_if_stranded(self) -> Self {
-        Self { is_unmet_if_stranded: true, ..self }
-    }
-
     /// Sets its conditions, and the operations for the case that they hold.
     pub(crate) fn with_changes(mut self, changes: v1::MapChanges) -> Self {
         (self.request.conditions, self.request.then) = (changes.conditions, changes.then);
@@ -310,21 +303,12 @@ impl Txn<'_> {
     }
 
     async fn run(self) -> Result<TxnAnswer, Error> {
-        let (client, may_be_unmet) =
-            (self.client, self.is_unmet_if_stranded && self.request.otherwise.is_empty());
-        let result = if self.wait.is_zero() {
-            let branches = [self.request.otherwise.len(), self.request.then.len()];
-            let mut request = Request::Txn(self.request);
-            client.write(&mut request, self.timeout).await.and_then(|response| answer(response, branches))
-        } else {
-            Box::pin(self.run_waiting()).await
-        };
-        match result {
-            Err(error) if may_be_unmet && !error.maybe_applied() && client.is_stranded() => {
-                Ok(TxnAnswer { succeeded: false, revision: 0, results: Vec::new() })
-            }
-            result => result,
+        if !self.wait.is_zero() {
+            return Box::pin(self.run_waiting()).await;
         }
+        let branches = [self.request.otherwise.len(), self.request.then.len()];
+        let mut request = Request::Txn(self.request);
+        answer(self.client.write(&mut request, self.timeout).await?, branches)
     }
 
     /// Waits for a limited time at one server, then asks again: a server that is cut off from the others would never

@@ -68,11 +68,15 @@ async fn a_test_beside_a_real_cluster() {
     ];
     assert!(errors.iter().all(|error| error.contains("a test server is running")), "{errors:?}");
     Client::connect([&own], Security::Insecure).await.unwrap().put("key", "test").await.unwrap();
-    let of_other_test = earlier.clone();
-    let other_test =
-        move || tokio::runtime::Runtime::new()?.block_on(async { Ok(of_other_test.get("key").await) });
-    let read: std::io::Result<_> = tokio::task::spawn_blocking(other_test).await.unwrap();
-    assert!(read.unwrap().unwrap().is_some());
+    let in_thread = |client: &Client| {
+        let client = client.clone();
+        tokio::task::spawn_blocking(move || {
+            tokio::runtime::Runtime::new().unwrap().block_on(client.get("key").into_future())
+        })
+    };
+    assert!(in_thread(&earlier).await.unwrap().unwrap_err().to_string().contains("a test server is running"));
+    assert!(in_thread(&unnamed).await.unwrap().is_ok(), "it may belong to another test");
+    assert!(in_thread(server.client()).await.unwrap().is_ok());
 
     drop(server);
     assert_eq!(earlier.get("key").await.unwrap().unwrap().value, "real");

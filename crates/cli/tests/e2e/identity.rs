@@ -1,8 +1,9 @@
 //! A client stays with its cluster. The servers run without TLS and with equal names, so only their identities differ.
 
+use std::fmt::Display;
 use std::path::Path;
 use std::process::Stdio;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use raftmap::local_cluster::free_loopback_addresses;
 use raftmap::survey;
@@ -11,9 +12,11 @@ use raftmap_client::{Client, HttpConnection, Operation, Security};
 use crate::backups::{raftmap, run, temp_file};
 use crate::process::Process;
 use crate::support::load::{must_get, must_put};
-use crate::support::until;
+use crate::support::{soon, until};
 
 const WAIT_MAX: Duration = Duration::from_secs(60);
+/// For calls that are to fail.
+const SHORT: Duration = Duration::from_secs(1);
 
 struct Server {
     process: Process,
@@ -28,12 +31,16 @@ impl Server {
         command.args(setup).args(["--id", id, "--data"]).arg(&data);
         command.args(members.iter().flat_map(|member| ["--member", member]));
         run(command, 0).await;
+        Self { process: Self::serve(&data, listen), folder }
+    }
+
+    fn serve(data: &Path, listen: &str) -> Process {
         let mut serve = raftmap();
         serve
             .args(["serve", "--insecure", "--stop-with-stdin", "--client-listen", listen, "--data"])
             .arg(data);
         let child = serve.stdin(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
-        Self { process: Process::new(child), folder }
+        Process::new(child)
     }
 
     /// A cluster of one that listens at one address and may advertise another, as behind a forwarded port.
@@ -109,41 +116,53 @@ async fn a_learned_address_that_leads_to_another_cluster_is_not_used() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn in_a_restored_or_new_cluster_calls_continue_mirrors_start_again_and_locks_are_lost() {
-    let ([address], (folder, first)) = (addresses(), temp_file("first"));
-    let second = folder.path().join("second");
-    let mut server = Server::alone(NEW, &address, &address).await;
-    let client = connect(&address).await;
-    must_put(&client, "key/saved", "1").await;
-    let mut lock = client.lock("lock").ttl(10 * WAIT_MAX).acquire().await.unwrap();
-    let mirror = client.mirror("key/").await.unwrap();
-    let mut identities = vec![client.cluster_identity().await.unwrap().unwrap()];
+async fn in_a_restored_or_new_cluster_calls_fail_until_the_own_one_returns() {
+    let ([address, dead], (_folder, file)) = (addresses(), temp_file("saved"));
+    let mut own = Server::alone(NEW, &address, &address).await;
+    let client =
+        Client::builder([&address, &dead], Security::Insecure).timeout(WAIT_MAX).connect().await.unwrap();
+    must_put(&client, "key", "1").await;
+    let lock = client.lock("lock").ttl(10 * WAIT_MAX).acquire().await.unwrap();
+    let mirror = client.typed::<String, u8>("").scan().prefix("key").mirror().await.unwrap();
+    let mut watching = client.watch().key("key").await.unwrap();
+    watching.next_changes().await.unwrap();
+    let mut top = survey::Watch::start(std::slice::from_ref(&address), Security::Insecure, SHORT / 10);
+    let mut is_shown = async |uptime_max: Duration| {
+        let uptime_ms = top.view().members.first()?.own.as_ref()?.uptime_ms;
+        (Duration::from_millis(uptime_ms) <= uptime_max).then_some(())
+    };
+    until("top", async || is_shown(Duration::MAX).await).await;
+    client.cluster_identity().await.unwrap().unwrap();
+    own.save(&file).await;
 
-    let restore = ["restore", first.to_str().unwrap(), "--cluster", "restored"];
-    let restore_the_restored = ["restore", second.to_str().unwrap(), "--cluster", "same"];
-    for (round, setup) in [&restore[..], &restore, &restore_the_restored, NEW].into_iter().enumerate() {
-        let pinned = client.pinned();
-        match round {
-            0 => server.save(&first).await,
-            2 => server.save(&second).await,
-            _ => server.process.kill(),
-        }
-        server = Server::alone(setup, &address, &address).await;
-
-        client.put("at once", "2").await.unwrap();
-        tokio::time::timeout(WAIT_MAX, lock.lost()).await.expect("the lock is lost");
-        assert!(!lock.txn().then(Operation::put("key/guarded", "3")).await.unwrap().succeeded);
-        lock.release().await.unwrap();
-        assert!(!pinned.put("key/guarded", "3").await.unwrap_err().maybe_applied());
-        let key = format!("key/{round}");
-        lock = client.lock(key.clone()).ttl(10 * WAIT_MAX).acquire().await.unwrap();
-        until("the mirror has started again", async || mirror.get(&key)).await;
-        let present = ["key/saved", "key/0", "key/guarded"].map(|key| mirror.get(key).is_some());
-        assert_eq!(present, [setup != NEW, round == 0, false], "round {round}");
-        let identity = client.cluster_identity().await.unwrap().unwrap();
-        assert!(!identities.contains(&identity), "round {round}");
-        identities.push(identity);
+    for setup in [&["restore", file.to_str().unwrap(), "--cluster", "restored"][..], NEW] {
+        let began = Instant::now();
+        let _other = Server::alone(setup, &address, &address).await;
+        let restarted = connect(&address).await;
+        must_put(&restarted, "key", "2").await;
+        let says_why = |error: &dyn Display| {
+            let advice =
+                format!("at {address} belong to another cluster, and this client stays with its own");
+            error.to_string().contains(&advice).then_some(())
+        };
+        until("the mirror's error", async || says_why(&mirror.get("key").err()?)).await;
+        until("a read's error", async || {
+            says_why(&client.get("key").stale().timeout(SHORT).await.unwrap_err())
+        })
+        .await;
+        let guarded = lock.txn().then(Operation::put("key", "3")).timeout(SHORT).await.unwrap_err();
+        assert!(!guarded.maybe_applied(), "{guarded}");
+        assert!(client.scan().timeout(SHORT).await.is_err());
+        assert_eq!(must_get(&restarted, "key").await.unwrap(), "2");
+        until("top to show the other cluster", async || is_shown(began.elapsed()).await).await;
     }
+
+    own.process = Server::serve(&own.folder.path().join("data"), &address);
+    assert!(lock.txn().then(Operation::put("key", "4")).await.unwrap().succeeded);
+    until("the mirror", async || (mirror.get("key") == Ok(Some(4))).then_some(())).await;
+    let changes = soon("the watch", watching.next_changes()).await.unwrap().unwrap().changes;
+    assert!(changes.iter().all(|change| change.entry.as_ref().unwrap().value != "2"), "{changes:?}");
+    lock.release().await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -122,10 +122,10 @@ async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
 
     let marks = [first, second].map(|id| world.log_mark(id));
     // A client does not take the first identity of its cluster for another cluster.
-    let pinned = world.client().await.unwrap().pinned();
+    let client = world.client().await.unwrap();
     world.restart_new(last).await;
     world.wait_for_level(&[first, second, last], new_level).await;
-    until("the identity", async || pinned.cluster_identity().await.unwrap()).await;
+    until("the identity", async || client.cluster_identity().await.unwrap()).await;
     load.more(200).await;
     if old_level < new_level {
         for (id, mark) in [first, second].into_iter().zip(marks) {

@@ -1,8 +1,8 @@
-//! Which servers belong to the client's cluster, and when the client moves to another cluster. Pure: no clock, no
-//! sockets. All three clients are tested with the cases in `crates/client/tests/affinity.json`.
+//! Which servers belong to the client's cluster. Pure: no clock, no sockets. All three clients are tested with the cases
+//! in `crates/client/tests/affinity.json`.
 //!
-//! Only the endpoints that the user gave can move a client to another cluster, and never away from one that works. A
-//! wrong move writes to the wrong map, while a missed one only fails calls.
+//! The first given endpoint that knows its cluster decides, for the life of the client. An empty cluster at the same
+//! addresses looks like one that has replaced it on purpose, and following it would repeat payments and fencing tokens.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,6 @@ use super::cluster_mark::ReportedIdentity::{Absent, Known, Unknown};
 pub(super) struct Sighting {
     pub(super) server: String,
     pub(super) mark: ClusterMark,
-    pub(super) has_leader: bool,
     /// The client addresses of the members.
     pub(super) members: Vec<String>,
 }
@@ -34,14 +33,11 @@ pub(super) struct Affinity {
     mark: ClusterMark,
     /// Addresses that have led to the cluster, and given ones that it lists as members.
     familiar: BTreeSet<String>,
-    /// Clusters that ran at the same time as this one, so they have not replaced it.
-    neighbors: Vec<ClusterMark>,
 }
 
 impl Affinity {
-    /// With the default mark, the first given address that responds decides.
-    pub(super) fn new(given: BTreeSet<String>, mark: ClusterMark) -> Self {
-        Self { given, mark, familiar: BTreeSet::new(), neighbors: Vec::new() }
+    pub(super) fn new(given: BTreeSet<String>) -> Self {
+        Self { given, mark: ClusterMark::default(), familiar: BTreeSet::new() }
     }
 
     pub(super) fn mark(&self) -> &ClusterMark {
@@ -79,29 +75,6 @@ impl Affinity {
         }
         verdict
     }
-
-    /// The cluster that has replaced the client's, if any. `round` has the responses of all servers that gave one.
-    pub(super) fn successor(&mut self, round: &[Sighting]) -> Option<ClusterMark> {
-        let with = |verdict| round.iter().filter(|seen| self.verdict(seen) == verdict).collect::<Vec<_>>();
-        let (own, mut others) = (with(Verdict::Own), with(Verdict::Foreign));
-        others.retain(|seen| self.is_given(&seen.server) && seen.mark.is_certain());
-        // With most of its members, a cluster without a leader is only in an election.
-        let responding = own.iter().filter(|seen| seen.members.contains(&seen.server)).count();
-        let members = own.iter().map(|seen| seen.members.len()).max().unwrap_or_default();
-        if 2 * responding > members || own.iter().any(|seen| seen.has_leader) {
-            self.neighbors = others.iter().map(|seen| seen.mark.clone()).collect();
-            return None;
-        }
-        let has_majority = |seen: &Sighting| {
-            2 * others.iter().filter(|other| other.mark == seen.mark).count() > self.given.len()
-        };
-        // A recovered cluster can have fewer servers.
-        let is_heir = |seen: &Sighting| {
-            own.is_empty() && self.familiar.contains(&seen.server) && !self.neighbors.contains(&seen.mark)
-        };
-        let successor = others.iter().find(|seen| has_majority(seen));
-        successor.or_else(|| others.iter().find(|seen| is_heir(seen))).map(|seen| seen.mark.clone())
-    }
 }
 
 #[cfg(test)]
@@ -119,7 +92,7 @@ mod tests {
         };
         let mark = ClusterMark { identity, name: words[1].to_owned().into() };
         let members = ["a", "b", "c"].map(str::to_owned).into();
-        (Sighting { server: words[0].to_owned(), mark, has_leader: words[3] == "led", members }, words[4])
+        (Sighting { server: words[0].to_owned(), mark, members }, words[words.len() - 1])
     }
 
     fn texts(list: &Value) -> impl Iterator<Item = &str> {
@@ -131,21 +104,14 @@ mod tests {
         let file: Value = serde_json::from_str(include_str!("../../tests/affinity.json")).unwrap();
         for (name, case) in file["cases"].as_object().unwrap() {
             let given = texts(&case["given"]).map(str::to_owned).collect();
-            let (mut affinity, mut successor) = (Affinity::new(given, ClusterMark::default()), None);
-            for round in case["rounds"].as_array().unwrap() {
-                assert_eq!(successor, None, "{name}");
-                let judge = |(seen, verdict): (Sighting, &str)| {
-                    assert_eq!(
-                        format!("{:?}", affinity.judge(&seen)).to_lowercase(),
-                        verdict,
-                        "{name}: {seen:?}"
-                    );
-                    seen
-                };
-                let round: Vec<_> = texts(round).map(sighting).map(judge).collect();
-                successor = affinity.successor(&round);
+            let mut affinity = Affinity::new(given);
+            for (seen, verdict) in case["rounds"].as_array().unwrap().iter().flat_map(texts).map(sighting) {
+                assert_eq!(
+                    format!("{:?}", affinity.judge(&seen)).to_lowercase(),
+                    verdict,
+                    "{name}: {seen:?}"
+                );
             }
-            assert_eq!(successor.is_some(), case["moves"], "{name}");
         }
     }
 }

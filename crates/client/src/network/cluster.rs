@@ -9,7 +9,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
-use super::affinity::{Sighting, Verdict};
+use super::affinity::Verdict;
 use super::cluster_mark::ClusterMark;
 use super::connection::{Greeting, SLOW_CONNECT_TIMEOUT};
 use super::endpoint::Endpoint;
@@ -68,6 +68,7 @@ pub(crate) struct Config {
 /// The servers of a cluster.
 pub(crate) struct Cluster {
     config: Config,
+    home: Arc<Home>,
     servers: Mutex<Servers>,
     /// Permits for [`READS_MAX`] reads.
     reads: Semaphore,
@@ -79,7 +80,6 @@ pub(crate) struct Cluster {
 }
 
 struct Servers {
-    home: Arc<Home>,
     /// The client addresses of the members, by ID. They are merged from several responses, because a server may not
     /// know all of them.
     addresses: BTreeMap<u64, String>,
@@ -103,9 +103,12 @@ struct Servers {
 impl Cluster {
     pub(crate) fn new(config: Config) -> Self {
         let (refresh_requested, runtime) = (Arc::new(Notify::new()), Arc::new(TaskRuntime::current()));
-        let servers = Servers::new(&config, ClusterMark::default(), &refresh_requested, &runtime);
+        let given = config.seeds.iter().map(|seed| seed.as_str().to_owned()).collect();
+        let home = Home::new(given, Arc::clone(&refresh_requested));
+        let servers = Servers::new(&config, &home, &runtime);
         Self {
             config,
+            home,
             servers: Mutex::new(servers),
             reads: Semaphore::new(READS_MAX),
             scans: Arc::new(Semaphore::new(SCANS_MAX)),
@@ -123,8 +126,20 @@ impl Cluster {
         &self.config.seeds
     }
 
-    pub(crate) fn home(&self) -> Arc<Home> {
-        Arc::clone(&self.servers().home)
+    pub(crate) fn mark(&self) -> ClusterMark {
+        self.home.mark()
+    }
+
+    /// The given endpoints that lead to another cluster, if no server of the client's own cluster responds.
+    pub(crate) fn foreign_endpoints(&self) -> Option<Vec<String>> {
+        let links = self.servers().links.clone();
+        if links.iter().any(|link| link.is_open() || !link.is_deprioritized()) {
+            return None;
+        }
+        let foreign = links.iter().filter(|link| link.is_foreign()).map(|link| link.server());
+        let given: Vec<_> =
+            foreign.filter(|server| self.home.affinity().is_given(server)).map(str::to_owned).collect();
+        (!given.is_empty()).then_some(given)
     }
 
     /// Chooses a server. One that failed recently is only chosen if all did.
@@ -185,9 +200,6 @@ impl Cluster {
             return;
         }
         let mut servers = self.servers();
-        if link.home().is_left() {
-            return;
-        }
         if servers.leader.as_ref().is_some_and(|leader| Arc::ptr_eq(leader, link)) {
             servers.leader = None;
         }
@@ -213,15 +225,12 @@ impl Cluster {
         if !self.config.discover {
             return None;
         }
-        Some(Link::start(endpoint, self.config.secured.clone(), Arc::clone(&servers.home), &self.runtime))
+        Some(Link::start(endpoint, self.config.secured.clone(), Arc::clone(&self.home), &self.runtime))
     }
 
-    /// Updates the members and the leader from a response of `home`, unless it is older than what is known.
-    pub(crate) fn adopt_from(&self, home: &Home, response: &MembersResponse) {
+    /// Updates the members and the leader from a response of the client's cluster, unless it is older than what is known.
+    pub(crate) fn adopt(&self, response: &MembersResponse) {
         let mut servers = self.servers();
-        if home.is_left() {
-            return;
-        }
         let newer = response.membership_index >= servers.membership_index;
         if self.config.discover && newer && !response.members.is_empty() {
             self.adopt_members(&mut servers, response);
@@ -277,13 +286,13 @@ impl Cluster {
     }
 
     /// Requests the members from all servers, and adopts each response as it arrives.
-    fn request_members(self: &Arc<Self>) -> JoinSet<Result<Sighting, Failed>> {
+    fn request_members(self: &Arc<Self>) -> JoinSet<Result<(), Failed>> {
         let links = self.servers().links.clone();
         links
             .into_iter()
             .map(|link| {
                 let cluster = Arc::clone(self);
-                async move { Ok(cluster.greet(&link).await?.seen) }
+                async move { cluster.greet(&link).await.map(drop) }
             })
             .collect()
     }
@@ -294,7 +303,7 @@ impl Cluster {
         let mut failures = Vec::new();
         while let Some(response) = requests.join_next().await {
             match response {
-                Ok(Ok(_)) => {
+                Ok(Ok(())) => {
                     requests.detach_all();
                     return Ok(());
                 }
@@ -326,33 +335,15 @@ impl Cluster {
     async fn refresh_from_all(self: &Arc<Self>) -> Duration {
         // Failures are ignored: calls to the same server report them to their callers. Servers that do not respond
         // do not delay the others.
-        let round = tokio::spawn(Arc::clone(self).ask_all());
+        let round = tokio::spawn(self.request_members().join_all());
         let _timed_out = tokio::time::timeout(REFRESH_WAIT_MAX, round).await;
-        if !self.home().mark().is_certain() {
+        if !self.mark().is_certain() {
             // Learned addresses are not used until the identity is known.
             return REFRESH_PAUSE;
         }
         let are_all_open = self.servers().links.iter().all(|link| link.is_open());
         let interval = if are_all_open { REFRESH_INTERVAL } else { RETRY_INTERVAL };
         interval.min(self.config.idle_timeout)
-    }
-
-    /// Requests the members from all servers. Starts anew if another cluster has replaced the client's.
-    async fn ask_all(self: Arc<Self>) {
-        let (home, mut requests, mut round) = (self.home(), self.request_members(), Vec::new());
-        while let Some(response) = requests.join_next().await {
-            round.extend(response.ok().and_then(Result::ok));
-        }
-        let Some(successor) = home.affinity().successor(&round) else { return };
-        let mut servers = self.servers();
-        if !home.is_left() {
-            tracing::warn!(
-                "the endpoints lead to a new or restored cluster: watches start again, and locks are lost"
-            );
-            home.leave();
-            *servers = Servers::new(&self.config, successor, &self.refresh_requested, &self.runtime);
-            self.refresh_requested.notify_one();
-        }
     }
 
     fn is_idle(&self) -> bool {
@@ -383,7 +374,7 @@ impl Cluster {
     async fn greet(&self, link: &Link) -> Result<Greeting, Failed> {
         let greeting = link.greet(Instant::now() + REFRESH_TIMEOUT).await?;
         if greeting.verdict == Verdict::Own {
-            self.adopt_from(link.home(), &greeting.members);
+            self.adopt(&greeting.members);
         }
         Ok(greeting)
     }
@@ -414,23 +405,15 @@ impl Drop for Refresher {
 
 impl Servers {
     /// Knows only the seeds.
-    fn new(
-        config: &Config,
-        mark: ClusterMark,
-        refresh_requested: &Arc<Notify>,
-        runtime: &Arc<TaskRuntime>,
-    ) -> Self {
-        let given = config.seeds.iter().map(|seed| seed.as_str().to_owned()).collect();
-        let home = Home::new(given, mark, Arc::clone(refresh_requested));
+    fn new(config: &Config, home: &Arc<Home>, runtime: &Arc<TaskRuntime>) -> Self {
         let mut links: Vec<Arc<Link>> = Vec::new();
         for seed in &config.seeds {
             if links.iter().all(|link| link.server() != seed.as_str()) {
                 let (seed, secured) = (seed.clone(), config.secured.clone());
-                links.push(Link::start(seed, secured, Arc::clone(&home), runtime));
+                links.push(Link::start(seed, secured, Arc::clone(home), runtime));
             }
         }
         Self {
-            home,
             addresses: BTreeMap::new(),
             membership_index: 0,
             preferred: links.len(),
@@ -463,12 +446,6 @@ mod tests {
     use raftmap_proto::v1::{Failure, Member};
 
     use super::*;
-
-    impl Cluster {
-        fn adopt(&self, response: &MembersResponse) {
-            self.adopt_from(&self.home(), response);
-        }
-    }
 
     fn cluster(seeds: &[&str], discover: bool) -> Cluster {
         let seeds = seeds.iter().map(|seed| Endpoint::parse(seed).unwrap()).collect();

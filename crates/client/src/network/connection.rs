@@ -33,7 +33,6 @@ const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
 /// A server's response to `Members`.
 pub(super) struct Greeting {
     pub(super) members: MembersResponse,
-    pub(super) seen: Sighting,
     pub(super) verdict: Verdict,
 }
 
@@ -197,7 +196,6 @@ impl Connection {
         let seen = Sighting {
             server: self.server().to_owned(),
             mark: ClusterMark { identity, name: members.cluster_id.clone() },
-            has_leader: members.members.iter().any(|member| member.leader),
             members: addresses.map(|address| address.as_str().to_owned()).collect(),
         };
         let verdict = self.home.judge(&seen);
@@ -213,7 +211,7 @@ impl Connection {
         } else {
             self.update_reachability(|reachability| reachability.connecting_since = None);
         }
-        Ok(Greeting { members, seen, verdict })
+        Ok(Greeting { members, verdict })
     }
 
     /// Returns a connection for [`Self::greet`].
@@ -242,6 +240,7 @@ impl Connection {
                 Ok(channel)
             }
             Err(error) => {
+                self.is_foreign.store(false, Ordering::Relaxed);
                 let failed = self.not_connected(&error);
                 state.failed = Some((Instant::now(), error));
                 Err(failed)

@@ -107,11 +107,6 @@ impl Link {
         self.connection.server()
     }
 
-    /// The only cluster that this link sends requests to.
-    pub(crate) fn home(&self) -> &Arc<Home> {
-        &self.connection.home
-    }
-
     /// Asks for the members, whichever cluster the server belongs to.
     pub(super) async fn greet(&self, until: Instant) -> Result<Greeting, Failed> {
         let connect = self.connection.unverified_channel();
@@ -143,6 +138,11 @@ impl Link {
         until.is_some_and(|until| Instant::now() < until)
             || self.connection.is_slow_to_connect()
             || self.connection.is_foreign()
+    }
+
+    /// Returns whether the address led to another cluster at the last check.
+    pub(super) fn is_foreign(&self) -> bool {
+        self.connection.is_foreign()
     }
 
     /// Returns whether the server is connected.
@@ -654,7 +654,7 @@ mod tests {
         let responses = calls.next_message().requests.into_iter().map(response).collect();
 
         let endpoint = Endpoint::parse("a:1").unwrap();
-        let home = Home::new([].into(), crate::ClusterMark::default(), Arc::default());
+        let home = Home::new([].into(), Arc::default());
         let connection = Connection::new(endpoint, None, home, Arc::new(TaskRuntime::current()));
         let stream = Stream::new(&connection, &calls);
         let mut delivery = Box::pin(stream.deliver(PipelineResponse { responses, membership_index: 0 }));

@@ -41,7 +41,6 @@ pub(crate) use cluster::{Cluster, Config, READS_MAX, Refresher, Target};
 pub use cluster_mark::{CLUSTER_HEADER, ClusterMark, ReportedIdentity};
 pub(crate) use endpoint::Endpoint;
 pub use grpc::{Grpc, Socket};
-pub(crate) use home::Home;
 pub use http::HttpConnection;
 pub(crate) use link::Link;
 pub use login::set_login;

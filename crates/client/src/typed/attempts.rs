@@ -31,8 +31,6 @@ pub(super) type Changes = Vec<(usize, Change)>;
 
 pub(super) struct Attempts {
     client: Client,
-    /// In another cluster, the same revision of a key can have another value.
-    pinned: Client,
     /// Sorted and distinct.
     names: Vec<Name>,
     deadline: Instant,
@@ -51,7 +49,6 @@ impl Attempts {
     pub(super) fn new(client: &Client, names: Vec<Name>, deadline: Instant) -> Self {
         Self {
             client: client.clone(),
-            pinned: client.pinned(),
             names,
             deadline,
             conflicts: 0,
@@ -114,7 +111,7 @@ impl Attempts {
         }
         let sent = Instant::now();
         let committed = match self.turn.take() {
-            Some(turn) => self.pinned.commit_to_maps(vec![txn], Vec::new(), Some(turn)).await,
+            Some(turn) => self.client.commit_to_maps(vec![txn], Vec::new(), Some(turn)).await,
             None => self.commit_or_read(txn).await,
         };
         match committed {
@@ -124,17 +121,13 @@ impl Attempts {
                 self.round_trip = self.round_trip.min(sent.elapsed());
                 Ok(false)
             }
-            Err(error) if !error.maybe_applied() && self.pinned.is_stranded() => {
-                self.pinned = self.client.pinned();
-                Ok(false)
-            }
             committed => committed,
         }
     }
 
     async fn commit_or_read(&mut self, mut changes: MapChanges) -> Result<bool, Error> {
         let send = |changes: MapChanges| {
-            let txn = self.pinned.txn().with_changes(changes);
+            let txn = self.client.txn().with_changes(changes);
             self.keys().fold(txn, |txn, key| txn.otherwise(Operation::get(key.clone()))).into_future()
         };
         let answer = match send(changes.clone()).await {

@@ -3,6 +3,8 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::finite::count_non_finite;
+
 /// Why a [`Codec`] has failed.
 pub type CodecError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -43,13 +45,14 @@ pub(super) struct Json;
 impl<V: Serialize + DeserializeOwned> Codec<V> for Json {
     fn encode(&self, value: &V) -> Result<Vec<u8>, CodecError> {
         let stored = serde_json::to_vec(value)?;
-        // serde_json writes NaN and infinity as null, after which no call could read the value.
-        if str::from_utf8(&stored).is_ok_and(|text| text.contains("null"))
-            && let Err(error) = serde_json::from_slice::<V>(&stored)
-        {
-            return Err(
-                format!("it could not be read again, since JSON has no NaN or infinity: {error}").into()
-            );
+        // serde_json writes NaN and infinity as null. Only a type that reads them from that again loses nothing.
+        if str::from_utf8(&stored).is_ok_and(|text| text.contains("null")) {
+            let unreadable =
+                |error| format!("it could not be read again, since JSON has no NaN or infinity: {error}");
+            let read = serde_json::from_slice::<V>(&stored).map_err(unreadable)?;
+            if count_non_finite(value)? > count_non_finite(&read)? {
+                return Err("JSON has no NaN or infinity: use `None`, or a codec for another format".into());
+            }
         }
         Ok(stored)
     }

@@ -30,7 +30,7 @@ impl MapError {
     pub fn maybe_applied(&self) -> bool {
         match self {
             Self::Call(error) => error.maybe_applied(),
-            Self::WrongType(wrong) => wrong.is_removed,
+            Self::WrongType(_) => false,
         }
     }
 }
@@ -51,8 +51,6 @@ pub struct WrongType {
     pub key: Bytes,
     /// The value, as it is stored; empty if the call has read only keys.
     pub value: Bytes,
-    /// Whether the call has removed the entry.
-    pub is_removed: bool,
     pub(super) reason: String,
 }
 
@@ -63,14 +61,14 @@ impl fmt::Display for WrongType {
             "" => f.write_str("the default map")?,
             name => write!(f, "the map {name:?}")?,
         }
-        write!(f, " {}{}", self.reason, if self.is_removed { "; it was removed" } else { "" })
+        write!(f, " {}", self.reason)
     }
 }
 
 impl std::error::Error for WrongType {}
 
 /// A stored key, for a message.
-pub(super) fn quoted(key: &[u8]) -> String {
+pub(crate) fn quoted(key: &[u8]) -> String {
     str::from_utf8(key).map_or_else(|_| format!("\"{}\"", key.escape_ascii()), |text| format!("{text:?}"))
 }
 
@@ -92,9 +90,15 @@ pub(super) fn closure_is_late(timeout: Duration) -> MapError {
         .into()
 }
 
-pub(super) fn lock_is_lost(key: &[u8]) -> Error {
-    let reason = format!("the lock {} is lost, so nothing was written", quoted(key));
-    Error::NotApplied(Box::new(Cause { reason, ..Cause::default() }))
+/// For a range that does not fit in one request. `cause` names the limit.
+pub(super) fn range_is_too_large(cause: &Cause) -> MapError {
+    let reason = "the range does not fit in one request, so nothing was removed: to remove it in steps, pass a `limit` \
+                  such as 1000 (or a lower one than now), and repeat the call until it returns 0";
+    Error::NotApplied(Box::new(Cause { reason: reason.to_owned(), ..cause.clone() })).into()
+}
+
+pub(super) fn is_too_large(error: &Error) -> bool {
+    !error.maybe_applied() && error.cause().code == Some(Code::TOO_LARGE)
 }
 
 /// `changed` has the keys that are known to have caused the conflicts.

@@ -21,12 +21,14 @@ mod attempts;
 mod changes;
 mod codec;
 mod error;
+mod finite;
 mod iter;
 mod kept_fields;
 mod key;
 mod listing;
 mod moves;
 mod range;
+mod rounding;
 mod run_transaction;
 mod scan;
 mod transact;
@@ -47,9 +49,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::time::Instant;
 
+use self::attempts::Attempts;
+use self::changes::Change;
 use self::codec::Json;
-use self::error::{invalid, quoted};
+use self::error::invalid;
+pub(crate) use self::error::quoted;
 use crate::client::Client;
 use crate::entry::Entry;
 use crate::queues::Name;
@@ -71,7 +77,7 @@ pub use self::watch::{Event, Mirror};
 impl Client {
     /// Returns the map `name`, whose values are JSON. The empty name is that of the default map. This sends no request.
     ///
-    /// JSON has no NaN or infinity. A value with one is refused, but in an `Option` it becomes `None`.
+    /// JSON has no NaN or infinity. A value with one is refused.
     pub fn typed<K: Key, V: Serialize + DeserializeOwned>(&self, name: impl AsRef<str>) -> Map<K, V> {
         self.typed_with(name, Json)
     }
@@ -235,12 +241,18 @@ impl<K: Key, V: 'static> Map<K, V> {
     /// Removes `key`, and returns its value. Of several callers, only one gets it.
     ///
     /// # Errors
-    /// A value of another type is removed, too. The error has its bytes.
+    /// A value of another type stays. To remove it anyway, use [`Transaction::remove`], which does not read it.
     pub async fn remove(&self, key: impl AsKey<K>) -> Result<Option<V>, MapError> {
-        let Some(entry) = self.client.pop(key.to_stored()).await? else { return Ok(None) };
-        let removed =
-            |cause| WrongType { is_removed: true, ..self.wrong_type(&entry.key, &entry.value, Some(cause)) };
-        Ok(Some(self.codec.decode(&entry.value).map_err(removed)?))
+        let deadline = Instant::now() + self.client.timeouts(None).call;
+        let mut attempts = Attempts::new(&self.client, vec![self.name(key.to_stored().into())], deadline);
+        loop {
+            let Some(entry) = attempts.read().await?[0].clone() else { return Ok(None) };
+            // Decoded twice, because a `V` that is kept during the commit would have to be `Send`.
+            self.decode(&entry)?;
+            if attempts.commit(vec![(0, Change::Remove)]).await? {
+                return self.decode(&entry).map(Some);
+            }
+        }
     }
 
     /// Removes all keys at once.
@@ -271,7 +283,7 @@ impl<K: Key, V: 'static> Map<K, V> {
     fn keep_fields(&self, key: &[u8], stored: Option<&Bytes>, encoded: Vec<u8>) -> Result<Bytes, MapError> {
         let Some(stored) = stored else { return Ok(encoded.into()) };
         let recode = |bytes: &[u8]| self.codec.encode(&self.codec.decode(bytes).ok()?).ok();
-        kept_fields::keep(stored, encoded, recode).map(Bytes::from).map_err(|field| {
+        let kept = kept_fields::keep(stored, encoded, recode).map_err(|field| {
             invalid(format!(
                 "cannot update the key {}: its field {} would be lost, which {} does not know; add the field to the \
                  type, or replace the value with `Map::insert`",
@@ -279,7 +291,16 @@ impl<K: Key, V: 'static> Map<K, V> {
                 field.trim_start_matches('.'),
                 std::any::type_name::<V>(),
             ))
-        })
+        })?;
+        if let Some(integer) = rounding::rounded_integer(stored, &kept) {
+            return Err(invalid(format!(
+                "cannot update the key {}: {} would round its number {integer}; use a type that holds the number, or \
+                 replace the value with `Map::insert`",
+                quoted(key),
+                std::any::type_name::<V>(),
+            )));
+        }
+        Ok(kept.into())
     }
 
     fn name(&self, key: Bytes) -> Name {
@@ -309,7 +330,7 @@ impl<K: Key, V: 'static> Map<K, V> {
             None => format!("is no {}", std::any::type_name::<K>()),
         };
         let (map, key, value) = (self.client.map_name().to_string(), key.clone(), value.clone());
-        WrongType { map, key, value, is_removed: false, reason }
+        WrongType { map, key, value, reason }
     }
 }
 

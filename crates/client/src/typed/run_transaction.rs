@@ -12,13 +12,13 @@ use tokio::time::{Instant, timeout_at};
 
 use super::MapError;
 use super::attempts::CONFLICTS_BEFORE_TURN;
-use super::error::{closure_is_late, lock_is_lost, lost_conflicts, timed_out};
+use super::error::{closure_is_late, lost_conflicts, timed_out};
 use super::transaction::Transaction;
 use super::transaction_state::{Interruption, State};
 use crate::client::Client;
 use crate::error::Error;
 use crate::lock::Lock;
-use crate::outside::{Access, outside_transaction};
+use crate::outside::outside_transaction;
 use crate::queues::{Keys, Place};
 use crate::several_maps::needing_newer_servers;
 use crate::txn::Expected;
@@ -35,8 +35,8 @@ impl Client {
     /// `body` runs again if another client has changed a key or a range that it has read, so it should have no other effects. It
     /// never sees a mix of two states. The timeout covers all attempts and their waits, and cancels a `body` that is late.
     ///
-    /// A call of this client in `body` that does not go through its argument is no part of the transaction, and causes a
-    /// warning: see [`outside_transaction`].
+    /// A call of this client in `body` that does not go through its argument would be no part of the transaction, so it
+    /// fails: see [`outside_transaction`].
     ///
     /// ```no_run
     /// # use raftmap_client::{Client, Map};
@@ -67,7 +67,7 @@ impl Client {
         lock: Option<&Lock>,
         body: impl FnMut(Transaction) -> F,
     ) -> Result<T, E> {
-        self.warn_in_closure(Access::Write);
+        self.check_outside_closure().map_err(MapError::from)?;
         // Boxed, because the compiler limits how deeply the futures of a program nest.
         Box::pin(outside_transaction(self.run_transaction(lock, body))).await
     }
@@ -91,26 +91,20 @@ impl Client {
         let (mut conflicts, mut changed, mut last) = (0, BTreeSet::new(), State::default());
         let mut ranges = Vec::new();
         loop {
-            // In another cluster, the same revision of a key can have another value.
-            let (client, left) = (self.pinned(), deadline.saturating_duration_since(Instant::now()));
-            let is_in_old_cluster =
-                |error: &Error| !error.maybe_applied() && client.is_stranded() && !self.is_stranded();
+            let left = deadline.saturating_duration_since(Instant::now());
             let read_ahead = match conflicts {
                 _ if keys.read.is_empty() && (ranges.is_empty() || conflicts < CONFLICTS_BEFORE_TURN) => {
                     Ok(None)
                 }
-                ..CONFLICTS_BEFORE_TURN => client.get_from_maps(&keys.read, left).await.map(Some),
-                _ => client.take_turn(&last.with_additions(&keys), &ranges, left).await.map(Some),
+                ..CONFLICTS_BEFORE_TURN => self.get_from_maps(&keys.read, left).await.map(Some),
+                _ => self.take_turn(&last.with_additions(&keys), &ranges, left).await.map(Some),
             };
-            let mut earlier = match read_ahead {
-                Err(error) if is_in_old_cluster(&error) => continue,
-                read => read.map_err(|error| failed(error, &last))?,
-            };
+            let mut earlier = read_ahead.map_err(|error| failed(error, &last))?;
             changed.extend(earlier.iter().flat_map(|now| last.changed_among(&keys.read, &now.entries)));
             let turn = earlier.as_mut().and_then(|snapshot| snapshot.turn.take());
             let transaction =
-                Transaction::new(client.clone(), deadline, earlier.map(|it| (&keys.read[..], it)));
-            let closure = self.closure(&body);
+                Transaction::new(self.clone(), deadline, earlier.map(|it| (&keys.read[..], it)));
+            let closure = self.closure();
             let running = closure.run(closure.call(|| body(transaction.clone())));
             let result = timeout_at(deadline + READ_GRACE, running).await;
             last = transaction.end();
@@ -144,7 +138,7 @@ impl Client {
                     Ok(Attempt::Yielded)
                 }
                 (None, Some(maps)) => {
-                    match client.commit_to_maps(fenced(maps, lock), last.ranges.clone(), turn).await {
+                    match self.commit_to_maps(fenced(maps, lock), last.ranges.clone(), turn).await {
                         Ok(true) => return result,
                         Ok(false) => check_held(lock, timeout).await.map(|()| Attempt::Conflicted),
                         Err(error) => Err(error),
@@ -155,7 +149,6 @@ impl Client {
             match &attempt {
                 Ok(Attempt::Conflicted) => conflicts += 1,
                 Ok(Attempt::Yielded) => {}
-                Err(error) if is_in_old_cluster(error) => {}
                 Err(error) => return Err(failed(error.clone(), &last).into()),
             }
             if Instant::now() >= deadline {
@@ -211,7 +204,7 @@ async fn check_held(lock: Option<&Lock>, timeout: Duration) -> Result<(), Error>
     let Some(lock) = lock else { return Ok(()) };
     match lock.client().get(lock.key().clone()).timeout(timeout).await? {
         Some(entry) if entry.revision == lock.token() => Ok(()),
-        _ => Err(lock_is_lost(lock.key())),
+        _ => Err(lock.report_loss("so nothing was written")),
     }
 }
 

@@ -6,7 +6,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
 
-use super::error::invalid;
+use super::error::{invalid, is_too_large, range_is_too_large};
 use super::iter::Iter;
 use super::listing::Query;
 use super::range::StoredRange;
@@ -14,11 +14,8 @@ use super::transaction::Transaction;
 use super::tuple::{AsPrefix, Tuple, end_of_parts};
 use super::{AsKey, Event, Key, KeyRange, Map, MapError, Mirror};
 use crate::entry::Entry;
-use crate::error::Error;
+use crate::error::Cause;
 use crate::scan::end_of_prefix;
-
-/// How many keys of a range one request removes. A server may have a lower limit than the default.
-const KEYS_PER_REQUEST: usize = 100;
 
 /// Selects entries of a [`Map`]. Created by [`Map::scan`].
 ///
@@ -178,28 +175,29 @@ impl<K: Key, V: 'static> Scan<K, V> {
         Ok(Query { range, is_reversed: self.is_reversed, limit, keys_only })
     }
 
-    /// Removes the keys that are selected when the call begins, and returns how many it has removed. This takes several
-    /// steps, so it is atomic only in a transaction.
+    /// Removes the selected keys in one atomic step, and returns their number. Their values may have any type.
     ///
     /// # Errors
-    /// If all keys are selected outside of a transaction: use [`Map::clear`]. If a call fails halfway, its outcome is unknown.
-    pub async fn remove(mut self) -> Result<usize, MapError> {
+    /// Nothing is removed if the keys do not fit in one request, which by default has up to 10,000. To remove them in
+    /// steps, set a [`limit`](Self::limit), and repeat the call until it returns 0.
+    ///
+    /// Outside of a transaction, a range of all keys is refused: use [`Map::clear`].
+    pub async fn remove(self) -> Result<usize, MapError> {
         let Some(range) = self.range.clone() else { return Ok(0) };
+        let has_all_keys = range == StoredRange::default() && self.limit == 0;
         if let Some(transaction) = self.transaction.clone() {
             return transaction.remove_all(&self.map, self.query(range, true)?).await;
         }
-        if range.start.is_empty() && range.end.is_empty() && self.limit == 0 {
+        if has_all_keys {
             return Err(invalid("this range has all keys: to remove them, use `Map::clear`".to_owned()));
         }
-        self.map.is_stale = false;
-        let mut removed = 0;
-        match self.remove_in_steps(range, &mut removed).await {
-            Ok(()) => Ok(usize::try_from(removed).unwrap_or(usize::MAX)),
-            Err(Error::NotApplied(mut cause)) if removed > 0 => {
-                cause.reason = format!("only {removed} keys of the range were removed: {}", cause.reason);
-                Err(Error::OutcomeUnknown(cause).into())
+        let scan = Self { resumes: false, ..self };
+        let (map, query) = (&scan.map, scan.query(range, true)?);
+        match map.client.transaction(|tx| tx.remove_all(map, query.clone())).await {
+            Err(MapError::Call(error)) if is_too_large(&error) && !is_about_bound(error.cause()) => {
+                Err(range_is_too_large(error.cause()))
             }
-            Err(error) => Err(error.into()),
+            removed => removed,
         }
     }
 
@@ -227,18 +225,6 @@ impl<K: Key, V: 'static> Scan<K, V> {
             return Err(invalid("a watch or a mirror cannot have a limit or the reverse order".to_owned()));
         }
         self.range.clone().ok_or_else(|| invalid("the range to watch is empty".to_owned()))
-    }
-
-    async fn remove_in_steps(&self, range: StoredRange, removed: &mut u64) -> Result<(), Error> {
-        let client = self.map.client.pinned();
-        let mut pages = self.of_bytes(range).keys_only().open_in_turn().await?;
-        while let Some(page) = pages.next_page().await? {
-            for entries in page.entries.chunks(KEYS_PER_REQUEST) {
-                let keys: Vec<_> = entries.iter().map(|entry| entry.key.clone()).collect();
-                *removed += client.delete_many(keys).await?.deleted;
-            }
-        }
-        Ok(())
     }
 
     fn with_prefix(self, prefix: Vec<u8>) -> Self {
@@ -291,6 +277,11 @@ impl<K: Key, V: 'static> Scan<K, V> {
         );
         Iter(opened.try_flatten().map(move |entry| decode(&map, &entry?)).boxed())
     }
+}
+
+/// Whether the start or the end of a range is too long. No limit would help then.
+fn is_about_bound(cause: &Cause) -> bool {
+    cause.field.ends_with("start") || cause.field.ends_with("end")
 }
 
 impl<K, V> fmt::Debug for Scan<K, V> {

@@ -75,7 +75,7 @@ impl<K: Key, V: 'static> Map<K, V> {
         ttl: Option<Duration>,
         mut change: impl FnMut(&mut BTreeMap<K, V>) -> Result<T, E>,
     ) -> Result<T, E> {
-        let closure = self.client.closure(&change);
+        let closure = self.client.closure();
         let mut decide = |entries: &[Option<Entry>]| -> Result<(Changes, T), E> {
             let present = entries.iter().flatten().map(|entry| self.decode_both(entry));
             let mut draft = present.collect::<Result<BTreeMap<K, V>, MapError>>()?;
@@ -96,6 +96,8 @@ impl<K: Key, V: 'static> Map<K, V> {
         if names.is_empty() {
             return decide(&[]).map(|(_, result)| result);
         }
+        // Before the queue, in which it could wait for the call that contains it.
+        self.client.check_outside_closure().map_err(MapError::from)?;
         let timeout = self.client.timeouts(None).call;
         let late = || {
             MapError::from(timed_out(&names, timeout, "earlier calls of this client have made no progress"))

@@ -1,11 +1,14 @@
 //! The reads of ranges in a transaction. Each page becomes a condition of the commit.
 
+use std::iter::repeat_n;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, TryStreamExt, stream};
 
 use super::changes::Change;
+use super::error::{is_too_large, range_is_too_large};
 use super::iter::Iter;
 use super::listing::{Listing, Query};
 use super::range::StoredRange;
@@ -20,6 +23,9 @@ use crate::outside::outside_transaction;
 /// Pages grow, because each one may have to be checked against all earlier ones.
 const FIRST_PAGE_KEYS: usize = 256;
 const PAGE_GROWTH: usize = 4;
+
+/// The default limit of the operations in a request.
+const OPERATIONS_DEFAULT: usize = 10_000;
 
 impl Transaction {
     /// Like [`Map::scan`]. It sees the writes of the transaction, which commits only if no key has come, gone or changed
@@ -93,9 +99,28 @@ impl Transaction {
         map: &Map<K, V>,
         query: Query,
     ) -> Result<usize, MapError> {
-        let listed: Vec<_> = self.clone().list(map.client.clone(), query).try_collect().await?;
-        let count = listed.len();
-        listed.into_iter().try_for_each(|(key, _)| self.remove_stored(map, key)).map(|()| count)
+        let mut listed = pin!(self.clone().list(map.client.clone(), query));
+        let (mut keys, mut next_check) = (Vec::new(), OPERATIONS_DEFAULT + 1);
+        while let Some((key, _)) = listed.try_next().await? {
+            keys.push(key);
+            // Otherwise millions of keys would be listed, only for the commit to be refused.
+            if keys.len() == next_check {
+                self.check_fit(&map.client, keys.len()).await?;
+                next_check *= 2;
+            }
+        }
+        let count = keys.len();
+        keys.into_iter().try_for_each(|key| self.remove_stored(map, key)).map(|()| count)
+    }
+
+    /// Fails if a request cannot have so many keys. Servers name their limit only in a refusal, and empty keys make
+    /// sure that they refuse.
+    async fn check_fit(&self, of_map: &Client, keys: usize) -> Result<(), MapError> {
+        let probe = of_map.get_many(repeat_n(Bytes::new(), keys)).timeout(self.time_left());
+        match outside_transaction(probe).await {
+            Err(error) if is_too_large(&error) => Err(range_is_too_large(error.cause())),
+            _ => Ok(()),
+        }
     }
 
     pub(super) async fn count(self, of_map: Client, query: Query) -> Result<usize, MapError> {

@@ -14,7 +14,7 @@ use super::error::{closure_is_late, timed_out};
 use super::{AsKey, Key, Map, MapError};
 use crate::client::Client;
 use crate::error::{Cause, Error};
-use crate::outside::{Access, outside_transaction};
+use crate::outside::outside_transaction;
 use crate::passengers::{Passenger, Step, Ticket, Updated};
 use crate::queues::{Keys, Name};
 
@@ -60,8 +60,8 @@ impl<K: Key, V: 'static> Map<K, V> {
     ) -> Result<V, MapError> {
         let (client, name) = (&self.client, &self.name(key.clone()));
         // As a passenger, it would make no request of its own.
-        client.warn_in_closure(Access::Write);
-        let (timeout, closure) = (client.timeouts(None).call, client.closure(&change));
+        client.check_outside_closure()?;
+        let (timeout, closure) = (client.timeouts(None).call, client.closure());
         let deadline = Instant::now() + timeout;
         let apply = |stored: Option<&Bytes>| {
             let before = stored.map(|stored| self.decode_value(&key, stored)).transpose()?;

@@ -81,7 +81,10 @@ impl<K: Key, V: 'static> Map<K, V> {
 }
 
 /// A copy of a [`Map`] in this program's memory, updated in the background. Reads need no network. It never has only
-/// a part of a transaction. Dropping it ends the updates.
+/// a part of a transaction, or an expired entry. Only dropping it ends the updates.
+///
+/// While no server can be reached, reads return the copy, and its [age](Self::age) grows. If the servers refuse the
+/// mirror, or its embedded node has stopped, reads fail with that error until the mirror is current again.
 pub struct Mirror<K, V> {
     copy: crate::Mirror,
     map: Map<K, V>,
@@ -96,12 +99,16 @@ impl<K, V> fmt::Debug for Mirror<K, V> {
 impl<K: Key, V: 'static> Mirror<K, V> {
     /// Returns the value of `key`, or `None` if it is absent.
     pub fn get(&self, key: impl AsKey<K>) -> Result<Option<V>, MapError> {
+        self.copy.check()?;
         self.copy.get(key.to_stored()).map(|entry| self.map.decode(&entry)).transpose()
     }
 
     /// Returns all entries in key order, from one revision.
     pub fn iter(&self) -> impl Iterator<Item = Result<(K, V), MapError>> {
-        self.copy.entries().into_iter().map(|entry| self.map.decode_both(&entry))
+        let refusal = self.copy.check().err();
+        let entries = if refusal.is_some() { Vec::new() } else { self.copy.entries() };
+        let entries = entries.into_iter().map(|entry| self.map.decode_both(&entry));
+        refusal.map(|error| Err(error.into())).into_iter().chain(entries)
     }
 
     /// Returns the time since a server last confirmed that the copy is complete. It is at most about two seconds while
@@ -113,7 +120,7 @@ impl<K: Key, V: 'static> Mirror<K, V> {
     /// Waits until something has changed since the last call, or since the mirror started.
     ///
     /// # Errors
-    /// If no server accepts the watch any more. The mirror keeps its last state.
+    /// If the servers refuse the mirror. It keeps trying, so a later call returns once it is current again.
     pub async fn changed(&mut self) -> Result<(), MapError> {
         self.copy.changed().await?;
         Ok(())

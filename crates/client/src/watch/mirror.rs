@@ -1,22 +1,29 @@
 //! Mirrors: an up-to-date copy of some entries in the program's memory.
 
-use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::future::{IntoFuture, poll_fn};
-use std::ops::Bound;
-use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
 use bytes::Bytes;
 use raftmap_proto::v1::failure::Code;
-use tokio::sync::watch;
+use raftmap_proto::v1::{TimeRequest, WatchRequest};
+use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 
+use super::interruption::OnInterruption;
+use super::mirrored::Mirrored;
 use super::{Changes, Watch, Watching};
 use crate::call::{Running, timeout_option};
 use crate::client::Client;
-use crate::clock::Moment;
 use crate::entry::Entry;
 use crate::error::{Cause, Error};
+use crate::several_maps::is_unsupported;
+
+/// The pause after an error. A refusal returns at once.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How often the cluster's clock is read. It can run slower than this machine's, by 1 ms per second.
+const CLOCK_INTERVAL: Duration = Duration::from_mins(1);
 
 impl Client {
     /// Keeps a copy of all entries whose keys begin with `prefix` in memory. Returns once the copy is complete.
@@ -50,8 +57,8 @@ pub struct MirrorRequest<'a> {
 impl MirrorRequest<'_> {
     timeout_option!();
 
-    /// Sets a function that is called if the copy may be outdated, because no server has served it for the client's
-    /// timeout; see [`Watch::on_interruption`].
+    /// Sets a function that is called if the copy may be outdated, because the servers refuse it, or none has served
+    /// it for the client's timeout; see [`Watch::on_interruption`].
     pub fn on_interruption(mut self, report: impl Fn(&Error) + Send + Sync + 'static) -> Self {
         self.watch = self.watch.on_interruption(report);
         self
@@ -67,19 +74,27 @@ impl MirrorRequest<'_> {
     }
 
     async fn fill(self) -> Result<Mirror, Error> {
-        let mut watch = self.watch;
-        if let Some(timeout) = self.timeout {
-            watch = watch.timeout(timeout);
-        }
-        let mut watching = watch.await?;
-        let mut content = Content::default();
-        while !content.is_complete {
-            content.apply(next_message(&mut watching).await?);
-        }
-        let (status, changed) = watch::channel(Ok(content.revision));
-        let content = Arc::new(RwLock::new(content));
-        let task = tokio::spawn(keep_updated(watching, Arc::clone(&content), status));
-        Ok(Mirror { content, changed, task })
+        let Watch { client, request, on_interruption, .. } = self.watch;
+        let copy = Arc::new(RwLock::new(Mirrored::new()));
+        let (status, mut changed) = watch::channel(Ok(0));
+        let updater = Updater {
+            client: client.clone(),
+            request,
+            on_interruption,
+            copy: Arc::clone(&copy),
+            status,
+            clock_is_due: Notify::new(),
+        };
+        let watching = updater.load(self.timeout).await?;
+        updater.read_clock().await;
+        changed.mark_unchanged();
+        let task = tokio::spawn(async move {
+            tokio::select! {
+                never = updater.keep_updated(watching) => never,
+                never = updater.keep_clock() => never,
+            }
+        });
+        Ok(Mirror { copy, changed, task })
     }
 }
 
@@ -94,93 +109,118 @@ impl<'a> IntoFuture for MirrorRequest<'a> {
 
 /// Waits for the next message of a watch, including those without changes.
 async fn next_message(watching: &mut Watching) -> Result<Changes, Error> {
-    poll_fn(|cx| watching.poll_message(cx)).await.unwrap_or_else(|| Err(Error::NotApplied(Box::default())))
+    poll_fn(|cx| watching.poll_message(cx)).await.unwrap_or_else(|| Err(without_runtime()))
 }
 
-async fn keep_updated(
-    mut watching: Watching,
-    content: Arc<RwLock<Content>>,
+fn without_runtime() -> Error {
+    let reason =
+        "the mirror is not updated any more, because its tokio runtime has shut down: start another mirror";
+    Error::NotApplied(Box::new(Cause { reason: reason.to_owned(), ..Cause::default() }))
+}
+
+/// The task of a mirror.
+struct Updater {
+    client: Client,
+    request: WatchRequest,
+    on_interruption: Option<OnInterruption>,
+    copy: Arc<RwLock<Mirrored>>,
     status: watch::Sender<Result<u64, Error>>,
-) {
-    loop {
-        match next_message(&mut watching).await {
-            Ok(changes) => {
-                let has_changed = changes.reset || !changes.changes.is_empty();
-                let revision = changes.revision;
-                content.write().unwrap_or_else(PoisonError::into_inner).apply(changes);
-                if has_changed {
-                    status.send_modify(|status| *status = Ok(revision));
-                }
-            }
-            Err(error) => {
-                status.send_modify(|status| *status = Err(error));
-                return;
+    clock_is_due: Notify,
+}
+
+impl Updater {
+    fn copy(&self) -> RwLockWriteGuard<'_, Mirrored> {
+        self.copy.write().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts a watch, and replaces the copy by the current entries.
+    async fn load(&self, timeout: Option<Duration>) -> Result<Watching, Error> {
+        let (request, on_interruption) = (self.request.clone(), self.on_interruption.clone());
+        let mut watching =
+            Watch { client: &self.client, request, timeout, on_interruption, ends_if_refused: true }.await?;
+        self.apply(Changes { reset: true, ..next_message(&mut watching).await? });
+        Ok(watching)
+    }
+
+    fn apply(&self, changes: Changes) {
+        let (has_changed, revision) = (changes.reset || !changes.changes.is_empty(), changes.revision);
+        if self.copy().apply(changes) {
+            self.clock_is_due.notify_one();
+        }
+        if has_changed {
+            self.status.send_modify(|status| *status = Ok(revision));
+        }
+    }
+
+    async fn keep_updated(&self, mut watching: Watching) -> Infallible {
+        loop {
+            match next_message(&mut watching).await {
+                Ok(changes) => self.apply(changes),
+                Err(error) => watching = self.recover(error).await,
             }
         }
     }
-}
 
-#[derive(Debug)]
-struct Content {
-    entries: BTreeMap<Bytes, Entry>,
-    revision: u64,
-    /// The cluster time at `revision`, by which entries expire.
-    time_ms: u64,
-    /// When the last message of a server arrived.
-    confirmed: Moment,
-    /// Whether the initial entries have arrived.
-    is_complete: bool,
-}
-
-impl Default for Content {
-    fn default() -> Self {
-        Self {
-            entries: BTreeMap::new(),
-            revision: 0,
-            time_ms: 0,
-            confirmed: Moment::now(),
-            is_complete: false,
+    /// Reports why the watch has ended, until another one has loaded the entries.
+    async fn recover(&self, mut error: Error) -> Watching {
+        self.copy().refusal = Some(error.clone());
+        match &self.on_interruption {
+            Some(report) => report(&error),
+            None => tracing::warn!("a mirror is not updated, and keeps trying: {error}"),
         }
-    }
-}
-
-impl Content {
-    fn apply(&mut self, changes: Changes) {
-        if changes.reset {
-            self.entries.clear();
-        }
-        for change in changes.changes {
-            match change.entry {
-                Some(entry) => drop(self.entries.insert(change.key, entry)),
-                None => drop(self.entries.remove(&change.key)),
+        loop {
+            self.status.send_modify(|status| *status = Err(error));
+            tokio::time::sleep(RETRY_PAUSE.mul_f64(0.5 + fastrand::f64())).await;
+            match self.load(None).await {
+                Ok(watching) => return watching,
+                Err(next) => error = next,
             }
         }
-        (self.revision, self.time_ms) = (changes.revision, changes.time_ms);
-        (self.confirmed, self.is_complete) = (Moment::now(), true);
     }
 
-    fn is_present(&self, entry: &Entry) -> bool {
-        entry.expires_at_ms.is_none_or(|at| at > self.time_ms)
+    async fn keep_clock(&self) -> Infallible {
+        let mut pause = CLOCK_INTERVAL;
+        loop {
+            let _is_early = tokio::time::timeout(pause, self.clock_is_due.notified()).await;
+            pause = if self.read_clock().await { CLOCK_INTERVAL } else { RETRY_PAUSE };
+        }
+    }
+
+    /// Reads the cluster's clock, if entries expire. Returns `false` if it should try again soon.
+    async fn read_clock(&self) -> bool {
+        if !self.copy().has_expiry {
+            return true;
+        }
+        match self.client.call_within(TimeRequest::default(), self.client.timeouts(None).attempt).await {
+            Ok(time_ms) => {
+                self.copy().set_clock(time_ms);
+                true
+            }
+            Err(error) => is_unsupported(&error),
+        }
     }
 }
 
 /// A copy of some entries in this program's memory, updated in the background. Reads need no network, and return the
-/// state of the cluster at [one revision](Self::revision). Dropping the mirror ends the updates.
+/// state of the cluster at [one revision](Self::revision), without the entries that have expired since. Only dropping
+/// the mirror ends the updates.
+///
+/// Its reads cannot fail, so [`Self::check`] tells whether the servers refuse it. Those of a
+/// [typed mirror](crate::typed::Mirror) check that themselves.
 pub struct Mirror {
-    content: Arc<RwLock<Content>>,
+    copy: Arc<RwLock<Mirrored>>,
     changed: watch::Receiver<Result<u64, Error>>,
-    task: JoinHandle<()>,
+    task: JoinHandle<Infallible>,
 }
 
 impl Mirror {
-    fn content(&self) -> RwLockReadGuard<'_, Content> {
-        self.content.read().unwrap_or_else(PoisonError::into_inner)
+    fn copy(&self) -> RwLockReadGuard<'_, Mirrored> {
+        self.copy.read().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the entry of `key`, or `None` if it is absent.
     pub fn get(&self, key: impl AsRef<[u8]>) -> Option<Entry> {
-        let content = self.content();
-        content.entries.get(key.as_ref()).filter(|entry| content.is_present(entry)).cloned()
+        self.copy().get(key.as_ref())
     }
 
     /// Returns all entries in key order.
@@ -190,30 +230,39 @@ impl Mirror {
 
     /// Returns the entries from `key` on (inclusive), in key order.
     pub fn entries_from(&self, key: impl AsRef<[u8]>) -> Vec<Entry> {
-        let content = self.content();
-        let rest = content.entries.range::<[u8], _>((Bound::Included(key.as_ref()), Bound::Unbounded));
-        rest.map(|(_, entry)| entry).filter(|entry| content.is_present(entry)).cloned().collect()
+        self.copy().entries_from(key.as_ref())
     }
 
     /// Returns the revision of the copy. It contains all changes up to that revision and none after it.
     pub fn revision(&self) -> u64 {
-        self.content().revision
+        self.copy().revision
     }
 
     /// Returns the time since a server last confirmed that the copy is complete. It is at most about two seconds while
     /// the cluster can be reached.
     pub fn age(&self) -> Duration {
-        self.content().confirmed.elapsed()
+        self.copy().age()
+    }
+
+    /// Checks that the copy is still updated. Servers that cannot be reached are no error: see [`Self::age`].
+    ///
+    /// # Errors
+    /// If the servers have refused the mirror, for example because of its permissions or because they belong to another
+    /// cluster, and it is not current again yet. Also if its embedded node or its runtime has stopped.
+    pub fn check(&self) -> Result<(), Error> {
+        if self.task.is_finished() {
+            return Err(without_runtime());
+        }
+        self.copy().refusal.clone().map_or(Ok(()), Err)
     }
 
     /// Waits until something has changed since the last call, or since the mirror started. Returns the revision.
     ///
     /// # Errors
-    /// If no server accepts the watch any more. The mirror keeps its last state.
+    /// Those of [`Self::check`]. The mirror keeps trying, so a later call returns once it is current again.
     pub async fn changed(&mut self) -> Result<u64, Error> {
-        let has_ended = self.changed.changed().await.is_err();
-        let status = self.changed.borrow_and_update().clone();
-        if has_ended && status.is_ok() { Err(Error::NotApplied(Box::default())) } else { status }
+        self.changed.changed().await.map_err(|_| without_runtime())?;
+        self.changed.borrow_and_update().clone()
     }
 }
 

@@ -5,10 +5,12 @@
 
 mod interruption;
 mod mirror;
+mod mirrored;
 mod resume;
 
 use std::future::IntoFuture;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -60,7 +62,7 @@ impl Client {
     /// ```
     pub fn watch(&self) -> Watch<'_> {
         let request = WatchRequest { map: self.map_name().to_string(), ..WatchRequest::default() };
-        Watch { client: self, request, timeout: None, on_interruption: None }
+        Watch { client: self, request, timeout: None, on_interruption: None, ends_if_refused: false }
     }
 }
 
@@ -71,6 +73,7 @@ pub struct Watch<'a> {
     request: WatchRequest,
     timeout: Option<Duration>,
     on_interruption: Option<OnInterruption>,
+    ends_if_refused: bool,
 }
 
 impl Watch<'_> {
@@ -143,13 +146,13 @@ impl Watch<'_> {
     /// # Ok(()) }
     /// ```
     pub fn on_interruption(mut self, report: impl Fn(&Error) + Send + Sync + 'static) -> Self {
-        self.on_interruption = Some(Box::new(report));
+        self.on_interruption = Some(Arc::new(report));
         self
     }
 
     async fn begin(self) -> Result<Watching, Error> {
-        let Self { client, request, timeout, on_interruption } = self;
-        let mut attempts = client.attempts(timeout);
+        let Self { client, request, timeout, on_interruption, ends_if_refused } = self;
+        let mut attempts = client.attempts(timeout)?;
         let messages = loop {
             match attempts.open(&request, Target::Any, SILENCE_TIMEOUT).await {
                 Ok(messages) => break messages,
@@ -158,7 +161,7 @@ impl Watch<'_> {
         };
         let (sender, receiver) = mpsc::channel(1);
         let (client, revision) = (client.clone(), request.after);
-        let interruption = Interruption::new(client.timeouts(None).call, on_interruption);
+        let interruption = Interruption::new(client.timeouts(None).call, on_interruption, ends_if_refused);
         let task = tokio::spawn(async move {
             let end = follow(&client, Resume::new(request), messages, &sender, interruption).await;
             // The receiver may be gone: then the error is not needed.
@@ -190,7 +193,6 @@ async fn follow(
     sender: &mpsc::Sender<Result<Changes, Error>>,
     mut interruption: Interruption,
 ) -> Error {
-    let mut home = first.server().home();
     let (mut opened, mut timeout_factor) = (Some(first), 1);
     let mut was_refused = false;
     loop {
@@ -205,10 +207,6 @@ async fn follow(
             None => {
                 let until = Instant::now() + client.timeouts(None).attempt * timeout_factor;
                 let server = client.servers().pick(Target::Any, until).await;
-                if home.as_ref().is_some_and(|home| home.is_left()) {
-                    resume.start_over();
-                    home = server.home();
-                }
                 match Messages::open(server.clone(), resume.request(), until, SILENCE_TIMEOUT).await {
                     Ok(messages) => {
                         (opened, timeout_factor, was_refused) = (Some(messages), 1, false);
@@ -227,7 +225,7 @@ async fn follow(
             timeout_factor = TIMEOUT_FACTOR_MAX.min(2 * timeout_factor);
         }
         client.servers().record_failure(&server, &failed);
-        match interruption.record(&failed) {
+        match interruption.record(&client.servers().explained(failed)) {
             Ok(pause) => tokio::time::sleep(with_jitter(pause, fastrand::f64())).await,
             Err(error) => return error,
         }

@@ -70,11 +70,6 @@ impl Resume {
         &self.request
     }
 
-    /// Forgets the position, which means nothing in another cluster. The next server sends all entries.
-    pub(super) fn start_over(&mut self) {
-        (self.request.after, self.request.from) = (0, Bytes::new());
-    }
-
     /// Adds a message. Returns the changes if they are now complete up to a revision; there may be none.
     pub(super) fn receive(&mut self, message: WatchResponse) -> Option<Changes> {
         if message.reset {

@@ -135,6 +135,41 @@ async fn a_mirror_contains_the_current_entries() {
 }
 
 #[tokio::test]
+async fn a_refused_mirror_says_so_until_it_is_current_again() {
+    let cluster = TestCluster::start(1).await;
+    let server = &cluster.servers[0];
+    server.script_watches([vec![message(vec![put("a", 1)], 1)]]);
+    let mut mirror = cluster.client().await.typed::<String, u8>("").mirror().await.unwrap();
+    server.script(|incoming| match incoming {
+        Incoming::Watch => Act::Fail(not_applied(Code::DENIED)),
+        _ => Act::Apply,
+    });
+    server.cut();
+    for _ in 0..2 {
+        let error = timeout(LONG, mirror.changed()).await.unwrap().unwrap_err();
+        let reads = [mirror.get("a").unwrap_err(), mirror.iter().next().unwrap().unwrap_err()];
+        assert!(
+            reads.iter().chain([&error]).all(|error| error.to_string().contains("DENIED")),
+            "{reads:?} {error}"
+        );
+    }
+    server.script_watches([vec![message(vec![put("b", 2)], 2)]]);
+    server.script(|_| Act::Apply);
+    timeout(LONG, async { while mirror.changed().await.is_err() {} }).await.unwrap();
+    assert_eq!((mirror.get("a"), mirror.get("b")), (Ok(None), Ok(Some(1))));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_mirror_whose_runtime_has_shut_down_says_so() {
+    let cluster = TestCluster::start(1).await;
+    cluster.servers[0].script_watches([vec![message(vec![put("a", 1)], 1)]]);
+    let map = cluster.client().await.typed::<String, u8>("");
+    let start = move || tokio::runtime::Runtime::new().unwrap().block_on(map.mirror());
+    let mirror = tokio::task::spawn_blocking(start).await.unwrap().unwrap();
+    assert!(mirror.get("a").unwrap_err().to_string().contains("runtime has shut down"));
+}
+
+#[tokio::test]
 async fn a_watch_reports_an_interruption_once_and_resumes() {
     let cluster = TestCluster::start(1).await;
     let server = &cluster.servers[0];

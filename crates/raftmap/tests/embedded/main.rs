@@ -12,6 +12,7 @@ mod job;
 mod loops;
 mod nodes;
 mod open;
+mod refusals;
 mod start;
 mod transactions;
 mod tuple_keys;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::{StreamExt, TryStreamExt};
 use raftmap::client::typed::Ttl;
-use raftmap::client::{Client, Code};
+use raftmap::client::{Client, Code, outside_transaction};
 use raftmap::{Map, MapError};
 
 use crate::typed::{HOUR, all, start};
@@ -77,7 +77,10 @@ async fn a_closure_never_sees_a_mix_of_two_states() {
                 let theirs = other.transaction(async |tx| match change {
                     "moved" => tx.insert(&their_left, "k", &2).and(tx.insert(&their_right, "k", &2)),
                     "removed" => tx.remove(&their_left, "k").and(tx.remove(&their_right, "k")),
-                    _ => their_left.clear().await.and(their_right.clear().await),
+                    _ => {
+                        outside_transaction(async { their_left.clear().await.and(their_right.clear().await) })
+                            .await
+                    }
                 });
                 theirs.await?;
             }

@@ -176,8 +176,9 @@ async fn a_value_of_another_type_names_its_key_and_costs_no_other() {
     assert_eq!((wrong(mirror.get("apples")).key, mirror.get("pears").unwrap()), ("apples".into(), Some(2)));
 
     let removed = stock.remove("apples").await;
-    assert!(removed.as_ref().unwrap_err().maybe_applied());
-    assert_eq!((wrong(removed).value, stock.len().await.unwrap()), ("many".into(), 1));
+    assert!(!removed.as_ref().unwrap_err().maybe_applied());
+    assert_eq!((wrong(removed).value, stock.len().await.unwrap()), ("many".into(), 2));
+    assert_eq!(stock.scan().range("apples"..="apples").remove().await.unwrap(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
