@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::{BoxFuture, join_all};
 use raftmap_client::{
-    AccessRefusal, Client, ClusterMark, Lookup, MemberStatus, ReportedIdentity, Security, SetupError,
-    SetupFailure, StatusResponse, connect_to_host,
+    AccessRefusal, CLUSTER_HEADER, Client, ClusterMark, Lookup, MemberStatus, ReportedIdentity, Security,
+    SetupError, SetupFailure, StatusResponse, connect_to_host,
 };
 use raftmap_proto::v1::SummaryResponse;
 use raftmap_proto::v1::member::Role;
@@ -375,27 +375,31 @@ const WATCH_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[expect(deprecated, reason = "the public types here contain the messages of the protocol")]
 fn poll<'a>(
-    client: &'a mut Option<Client>,
+    kept: &'a mut Option<Client>,
     endpoint: &'a str,
     security: &'a Security,
     timeout: Duration,
 ) -> BoxFuture<'a, Result<Answer, Silence>> {
     Box::pin(async move {
-        let silence = |error: raftmap_client::Error| Silence {
-            reason: error.cause().to_string(),
-            refusal: AccessRefusal::of(error.cause()),
+        let client = match kept {
+            Some(client) => client.clone(),
+            None => kept.insert(connect(endpoint, security, timeout).await?).clone(),
         };
-        let client = match client {
+        let status = async {
             // After an upgrade, the identity must be known of all servers at once.
-            Some(client) if client.cluster_mark().identity == ReportedIdentity::Absent => {
-                client.cluster_identity().await.map_err(silence)?;
-                client
+            if client.cluster_mark().identity == ReportedIdentity::Absent {
+                client.cluster_identity().await?;
             }
-            Some(client) => client,
-            None => client.insert(connect(endpoint, security, timeout).await?),
+            client.status().await
         };
-        let status = client.status().await.map_err(silence)?;
-        Ok(Answer { status, mark: client.cluster_mark(), client: client.clone() })
+        let status = status.await.map_err(|error| {
+            // A client stays with its cluster, but a monitor shows the one that `cluster_of` chooses.
+            if error.cause().field == CLUSTER_HEADER {
+                *kept = None;
+            }
+            Silence { reason: error.cause().to_string(), refusal: AccessRefusal::of(error.cause()) }
+        })?;
+        Ok(Answer { status, mark: client.cluster_mark(), client })
     })
 }
 
