@@ -7,7 +7,7 @@ use raftmap_client::{Entry, Expected, Operation};
 use serde_json::json;
 
 use super::put::{ValueArgs, naming_value_limit};
-use super::ttl::TtlArgs;
+use super::ttl::{KeepTtlArg, TtlArgs, put_keeping_ttl};
 use crate::client::request::{Connection, Request};
 use crate::exit::{self, Failure};
 use crate::io::encoding::Encoding;
@@ -26,6 +26,8 @@ Examples:
 /// Compare and swap: set a key only if it is as expected
 ///
 /// The comparison and the change are one atomic step. If the key is not as expected, nothing is changed and the exit code is 4.
+///
+/// The key no longer expires, unless you pass --ttl or --keep-ttl.
 #[derive(Args)]
 #[command(
     after_help = exit::codes_and(EXAMPLES),
@@ -46,6 +48,9 @@ pub(crate) struct Cas {
     #[command(flatten)]
     ttl: TtlArgs,
 
+    #[command(flatten)]
+    keep: KeepTtlArg,
+
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -60,7 +65,7 @@ pub(crate) struct Cas {
 #[command(next_help_heading = "Condition")]
 struct ExpectedArgs {
     /// The key does not exist
-    #[arg(long)]
+    #[arg(long, conflicts_with = "keep_ttl")]
     absent: bool,
 
     /// The key exists, with any value
@@ -95,12 +100,16 @@ impl Request for Cas {
         let value = self.value.read(self.encoding, to)?;
         let expected = self.expected.expected(self.encoding)?;
         let (client, bytes) = (to.client().await?, value.len());
-        let put = match self.ttl.get() {
-            Some(ttl) => Operation::put_with_ttl(key.clone(), value, ttl),
-            None => Operation::put(key.clone(), value),
+        let answer = if self.keep.keep_ttl {
+            put_keeping_ttl(client, (key, value), expected, to.options().timeout()).await
+        } else {
+            let put = match self.ttl.get() {
+                Some(ttl) => Operation::put_with_ttl(key.clone(), value, ttl),
+                None => Operation::put(key.clone(), value),
+            };
+            client.txn().when(key.clone(), expected).then(put).otherwise(Operation::get(key)).await
         };
-        let txn = client.txn().when(key.clone(), expected).then(put).otherwise(Operation::get(key));
-        let answer = naming_value_limit(client, bytes, txn.await).await?;
+        let answer = naming_value_limit(client, bytes, answer).await?;
         if answer.succeeded {
             let printed = match self.json {
                 true => output::json(&json!({ "swapped": true, "revision": answer.revision })),

@@ -4,14 +4,15 @@ use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Read};
 use std::path::PathBuf;
+use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use raftmap_client::{Cause, Client, Error};
+use raftmap_client::{Cause, Client, Error, Expected, Written};
 use raftmap_state::validate::InvalidRequest;
 use serde_json::{Map, json};
 
-use super::ttl::TtlArgs;
+use super::ttl::{KeepTtlArg, TtlArgs, put_keeping_ttl};
 use crate::client::features::Limits;
 use crate::client::request::{Connection, Request};
 use crate::exit::{self, Failure};
@@ -26,12 +27,16 @@ Examples:
     date | raftmap put now -
   A key that expires after a minute:
     raftmap put lock me --ttl 1m
+  Repair a key that expires, and keep its expiry time:
+    raftmap put lock you --keep-ttl
   A binary key and value:
     raftmap put --hex 00ff01 cafe";
 
 /// Set a key to a value
 ///
 /// If the exit code is 0, a majority of the servers has synced the value to disk.
+///
+/// The key no longer expires, unless you pass --ttl or --keep-ttl.
 #[derive(Args)]
 #[command(
     after_help = exit::codes_and(EXAMPLES),
@@ -50,6 +55,9 @@ pub(crate) struct Put {
 
     #[command(flatten)]
     ttl: TtlArgs,
+
+    #[command(flatten)]
+    keep: KeepTtlArg,
 
     /// Print the revision and the previous entry as JSON
     #[arg(long)]
@@ -122,6 +130,28 @@ pub(crate) async fn naming_value_limit<T>(
     result
 }
 
+impl Put {
+    /// `None` if the key has no expiry time to keep, because it is absent.
+    async fn write(
+        &self,
+        client: &Client,
+        (key, value): (Bytes, Bytes),
+        timeout: Duration,
+    ) -> Result<Option<Written>, Error> {
+        if self.keep.keep_ttl {
+            let answer = put_keeping_ttl(client, (key, value), Expected::Present, timeout).await?;
+            let previous = answer.results.into_iter().next().and_then(|result| result.previous);
+            return Ok(answer.succeeded.then_some(Written { revision: answer.revision, previous }));
+        }
+        let mut put = client.put(key, value);
+        if let Some(ttl) = self.ttl.get() {
+            put = put.ttl(ttl);
+        }
+        let written = if self.json { put.return_previous().await } else { put.await };
+        written.map(Some)
+    }
+}
+
 impl Request for Put {
     const WRITES: bool = true;
 
@@ -129,12 +159,13 @@ impl Request for Put {
         let key = self.encoding.decode_key("KEY", &self.key)?;
         let value = self.value.read(self.encoding, to)?;
         let (client, bytes) = (to.client().await?, value.len());
-        let mut put = client.put(key, value);
-        if let Some(ttl) = self.ttl.get() {
-            put = put.ttl(ttl);
-        }
-        let written = if self.json { put.return_previous().await } else { put.await };
-        let written = naming_value_limit(client, bytes, written).await?;
+        let written = self.write(client, (key, value), to.options().timeout()).await;
+        let Some(written) = naming_value_limit(client, bytes, written).await? else {
+            to.note_if_named_map_is_empty().await?;
+            let message = "not applied: the key does not exist, so it has no expiry time to keep; to create it, \
+                           leave out --keep-ttl";
+            return Err(Failure::NotAsExpected(message.to_owned()));
+        };
         if !self.json {
             let text = format!("revision {}", written.revision);
             return output::line(&text).map_err(Failure::after_a_write);

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use raftmap_client::{Change, ChangeKind, Changes, Client, Error};
+use raftmap_client::{CLUSTER_HEADER, Change, ChangeKind, Changes, Client, Error};
 use serde_json::{Map, Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::process::Command;
@@ -143,19 +143,21 @@ fn watch_failed(error: Error, revision: u64) -> Failure {
 /// Reports when the cluster stops responding, and when it responds again. Otherwise an outage would look like a period
 /// without changes.
 async fn report_outages(client: &Client, key: Bytes) -> Infallible {
-    let mut is_cut_off = false;
+    // While the watch is cut off: whether another cluster responds.
+    let mut reported = None;
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
         match client.get_many([key.clone()]).timeout(CHECK_INTERVAL).await {
-            Err(error) if exit::is_unanswered(error.cause()) && !is_cut_off => {
-                is_cut_off = true;
-                note!(
-                    "raftmap: the watch is cut off, and continues once the cluster responds: {}",
-                    error.cause()
-                );
+            Err(error) => {
+                let (cause, is_foreign) = (error.cause(), error.cause().field == CLUSTER_HEADER);
+                if (is_foreign || exit::is_unanswered(cause))
+                    && reported.replace(is_foreign) != Some(is_foreign)
+                {
+                    note!("raftmap: the watch is cut off, and continues once the cluster responds: {cause}");
+                }
             }
-            Ok(_) if std::mem::take(&mut is_cut_off) => note!("raftmap: the cluster responds again"),
-            _ => {}
+            Ok(_) if reported.take().is_some() => note!("raftmap: the cluster responds again"),
+            Ok(_) => {}
         }
     }
 }

@@ -26,6 +26,14 @@ fn a_command_runs_under_a_lock_and_its_exit_code_is_returned() {
     one.run("get l").failure(4);
 }
 
+#[test]
+fn a_command_whose_lock_was_deleted_fails_even_if_it_ends_before_the_next_renewal() {
+    let one = OneServer::start();
+    let delete = format!("{} del l > /dev/null", env!("CARGO_BIN_EXE_raftmap"));
+    let error = run(&mut one.command(["lock", "l", "--ttl", "1h", "--", "sh", "-c", &delete])).failure(1);
+    assert!(error.contains("deleted or replaced while the command ran"), "{error}");
+}
+
 /// The lock's TTL is ten minutes, and the machine appears to be suspended for an hour.
 #[test]
 fn a_command_is_stopped_if_its_lock_expired_while_the_machine_was_suspended() {

@@ -214,6 +214,45 @@ fn all_keys_with_a_prefix_are_counted_and_deleted() {
 }
 
 #[test]
+fn a_prefix_that_does_not_fit_in_a_request_is_deleted_only_in_steps() {
+    let one = OneServer::start_with(&["--operations-max", "100"]);
+    let lines: String = (0..250).map(|n| format!("log:{n:03}\tv\n")).collect();
+    run(one.command(["import"]).arg(one.file("log.tsv", lines + "other\tv\n"))).text();
+    assert!(one.run("del --prefix log:").failure(2).contains("again with --in-steps"));
+    let too_long = one.run(&format!("del --prefix {}", "k".repeat(5000))).failure(2);
+    assert!(!too_long.contains("--in-steps"), "{too_long}");
+    one.run("del other --in-steps").failure(2);
+    assert_eq!(one.run("count").text(), "251\n");
+    let fitting = one.run("del --prefix log:0 --json").json();
+    assert_eq!(fitting["deleted"], 100);
+    assert!(fitting["revision"].as_u64() > one.run("get other --json").json()["revision"].as_u64());
+    assert_eq!(one.run("del --prefix log: --in-steps --json").json()["deleted"], 150);
+    assert_eq!(one.run("scan --keys-only").text(), "other\n");
+}
+
+#[test]
+fn a_repair_can_keep_the_expiry_time() {
+    let one = OneServer::start();
+    let stored = |key: &str| {
+        let entry = one.run(&format!("get {key} --json")).json();
+        (entry["value"].clone(), entry["expires_at_ms"].clone())
+    };
+    one.run("put session a --ttl 1h").text();
+    let (_, expiry) = stored("session");
+    assert_eq!(one.run("put session b --keep-ttl --json").json()["previous"]["value"], "a");
+    one.run("cas session c --expect b --keep-ttl").text();
+    assert_eq!(stored("session"), (json!("c"), expiry));
+    assert!(one.run("cas session d --expect b --keep-ttl").failure(4).contains("not as expected"));
+    one.run("put lasting a").text();
+    one.run("put lasting b --keep-ttl").text();
+    assert_eq!(stored("lasting"), (json!("b"), json!(null)));
+    assert!(one.run("put expired a --keep-ttl").failure(4).contains("leave out --keep-ttl"));
+    one.run("get expired").failure(4);
+    one.run("put session e --keep-ttl --ttl 1h").failure(2);
+    one.run("cas session e --keep-ttl --absent").failure(2);
+}
+
+#[test]
 fn add_changes_a_number_and_extend_changes_an_expiry() {
     let one = OneServer::start();
     assert_eq!(one.run("add visits").text(), "1\n");
@@ -235,18 +274,20 @@ fn add_changes_a_number_and_extend_changes_an_expiry() {
 }
 
 #[test]
-fn an_interrupted_deletion_reports_how_much_was_deleted() {
+fn a_refused_deletion_deletes_nothing_or_reports_how_many_steps_it_has_made() {
     let folder = tempfile::tempdir().unwrap();
     let users = "[roles.all]\nread = [\"\"]\nwrite = [\"\"]\n[roles.some]\nread = [\"\"]\nwrite = [\"k/a\"]\n\
                  [users.operator]\nroles = [\"all\"]\n[users.client]\nroles = [\"some\"]\n";
     let users = write(folder.path(), "users.toml", users);
     let one = OneServer::start_with(&["--users", users.to_str().unwrap()]);
-    // One request deletes 100 keys. The second one contains a key that this client must not delete.
-    let lines: String = (0..150).map(|n| format!("k/a{n:03}\tv\n")).collect();
+    // One step deletes 1,000 keys. The second one contains a key that this client must not delete.
+    let lines: String = (0..1050).map(|n| format!("k/a{n:04}\tv\n")).collect();
     let file = one.file("lines.tsv", lines + "k/b\tv\n");
     run(one.command(["import", "--as", "operator"]).arg(file)).text();
-    let error = one.run("del --prefix k/").failure(3);
-    assert!(error.contains("DENIED") && error.contains("Deleted before that: 100 keys"), "{error}");
+    assert!(one.run("del --prefix k/").failure(1).contains("DENIED"));
+    assert_eq!(one.run("count").text(), "1051\n");
+    let error = one.run("del --prefix k/ --in-steps").failure(3);
+    assert!(error.contains("DENIED") && error.contains("Deleted before that: 1000 keys"), "{error}");
     assert_eq!(one.run("count").text(), "51\n");
 }
 

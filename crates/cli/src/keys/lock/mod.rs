@@ -104,7 +104,7 @@ pub(crate) struct Lock {
 /// How the command exited.
 struct Outcome {
     status: ExitStatus,
-    /// Whether it was terminated because the lock was lost.
+    /// Whether the lock was lost while it ran.
     is_lost: bool,
 }
 
@@ -143,19 +143,24 @@ impl Lock {
     fn run_locked(&self, blocked: Blocked) -> Result<Outcome, Failure> {
         self.connect.block_on(async {
             let mut signals = Signals::new(blocked).map_err(failed_to_start)?;
-            let lock = tokio::select! {
+            let mut lock = tokio::select! {
                 lock = self.acquire() => lock?,
                 error = signals.exit_on_signal() => return Err(failed_to_start(error)),
             };
             let acquired_at = Moment::now();
-            let outcome = self.run_command(&lock, &mut signals).await;
+            let mut outcome = self.run_command(&lock, &mut signals).await;
             let hold = Duration::from_millis(self.hold_ms).saturating_sub(acquired_at.elapsed());
             // If no server can be reached, the lock expires. If the command could not run, the lock is released at
             // once, so that another machine can run it.
-            let _expires = match hold.is_zero() || outcome.is_err() {
-                true => lock.release().await,
-                false => lock.release_after(hold).await,
-            };
+            let was_held = lock.end(Some(hold).filter(|hold| !hold.is_zero() && outcome.is_ok())).await;
+            // The guard covers a lease that has run out. A key that is gone earlier was deleted or replaced.
+            if let Ok(Outcome { is_lost: is_lost @ false, .. }) = &mut outcome
+                && was_held == Ok(false)
+                && !lock.expires().left().is_zero()
+            {
+                *is_lost = true;
+                note!("raftmap: the lock was deleted or replaced while the command ran, so others may have held it, too");
+            }
             // After Ctrl-C, a shell goes on with its script unless the signal has terminated its child.
             if outcome
                 .as_ref()
