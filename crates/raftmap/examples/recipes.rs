@@ -7,7 +7,7 @@
 use std::fs;
 
 use futures::future::try_join_all;
-use raftmap_client::{Client, Entry, Error, Expected, Operation, SCANS_MAX, Tls};
+use raftmap_client::{Client, Entry, Error, Expected, Map, Operation, SCANS_MAX, Tls};
 use tokio::sync::Semaphore;
 
 /// The value as a number; 0 if the key does not exist.
@@ -37,43 +37,53 @@ const WINDOW: u32 = 128;
 /// Each task that takes items has its own consumer.
 #[derive(Default)]
 struct Consumer {
-    /// The first keys of the queue at the last scan, without those that this consumer has taken.
+    /// The first items of the queue at the last scan, without those that this consumer has taken.
     candidates: Vec<Entry>,
-    /// How often another consumer took an item first.
-    failed_claims: usize,
+    /// How often another consumer finished an item first.
+    failed_commits: usize,
 }
 
 impl Consumer {
-    /// Removes an item and returns it. Waits for one if the queue is empty.
-    async fn pop(&mut self, client: &Client) -> Result<Entry, Error> {
+    /// Processes an item, and removes it. Returns the item. Waits for one if the queue is empty.
+    async fn work(&mut self, client: &Client) -> Result<Entry, Error> {
         loop {
             if self.candidates.is_empty() {
-                self.candidates = first_keys(client).await?;
+                self.candidates = first_items(client).await?;
             }
-            // Take items in queue order until a claim fails, which shows that there are other consumers. From then on,
+            // Take items in queue order until a commit fails, which shows that there are other consumers. From then on,
             // pick at random.
-            let at = if self.failed_claims == 0 { 0 } else { fastrand::usize(..self.candidates.len()) };
-            let Entry { key, revision, .. } = self.candidates.remove(at);
-            let claim = client.txn().when(key.clone(), Expected::Revision(revision));
-            let claimed = claim.then(Operation::get(key.clone())).then(Operation::delete(key)).await?;
-            // If the condition fails, there are no results.
-            if let Some(item) = claimed.results.into_iter().find_map(|result| result.entry) {
+            let at = if self.failed_commits == 0 { 0 } else { fastrand::usize(..self.candidates.len()) };
+            let item = self.candidates.remove(at);
+            // The item stays in the queue until its result is stored.
+            let result = process(&item.value);
+            let done = client
+                .txn()
+                .when(item.key.clone(), Expected::Revision(item.revision))
+                .then(Operation::put([&b"sent/"[..], &item.key].concat(), result))
+                .then(Operation::delete(item.key.clone()))
+                .await?;
+            if done.succeeded {
                 return Ok(item);
             }
             // Other candidates are probably gone, too.
             self.candidates.clear();
-            self.failed_claims += 1;
+            self.failed_commits += 1;
         }
     }
 }
 
-/// Returns the first keys of the queue. Waits until there is one.
-async fn first_keys(client: &Client) -> Result<Vec<Entry>, Error> {
+/// Stands for the work that an item needs.
+fn process(item: &[u8]) -> Vec<u8> {
+    item.to_ascii_uppercase()
+}
+
+/// Returns the first items of the queue. Waits until there is one.
+async fn first_items(client: &Client) -> Result<Vec<Entry>, Error> {
     // A client has a limit on open scans, so its consumers take turns.
     static SCANS: Semaphore = Semaphore::const_new(SCANS_MAX);
     loop {
         let turn = SCANS.acquire().await;
-        let scan = client.scan().prefix("mail/").keys_only().limit(WINDOW);
+        let scan = client.scan().prefix("mail/").limit(WINDOW);
         let page = scan.await?.next_page().await?.unwrap_or_default();
         drop(turn);
         if !page.entries.is_empty() {
@@ -107,13 +117,13 @@ async fn count(client: &Client) -> Outcome {
 async fn queue_with_one_consumer(client: &Client) -> Outcome {
     let mut consumer = Consumer::default();
     // The consumer starts on an empty queue.
-    let (popped, _) = tokio::try_join!(consumer.pop(client), push(client, "first".to_owned()))?;
-    assert_eq!(popped.value, "first");
+    let (first, _) = tokio::try_join!(consumer.work(client), push(client, "first".to_owned()))?;
+    assert_eq!(first.value, "first");
     for item in 0..10 {
         push(client, item.to_string()).await?;
     }
     for item in 0..10 {
-        assert_eq!(consumer.pop(client).await?.value, item.to_string());
+        assert_eq!(consumer.work(client).await?.value, item.to_string());
     }
     println!("queue: one consumer receives the items in order");
     Ok(())
@@ -126,18 +136,18 @@ async fn queue_with_many_consumers(client: &Client) -> Outcome {
     let consumers = (0..CONSUMERS).map(|_| async move {
         let (mut consumer, mut items) = (Consumer::default(), Vec::new());
         for _ in 0..ITEMS / CONSUMERS {
-            items.push(number(&Some(consumer.pop(client).await?)));
+            items.push(number(&Some(consumer.work(client).await?)));
         }
-        Ok::<_, Error>((items, consumer.failed_claims))
+        Ok::<_, Error>((items, consumer.failed_commits))
     });
-    let (items, failed_claims): (Vec<_>, Vec<_>) = try_join_all(consumers).await?.into_iter().unzip();
+    let (items, failed_commits): (Vec<_>, Vec<_>) = try_join_all(consumers).await?.into_iter().unzip();
     let mut items = items.concat();
     items.sort_unstable();
-    assert_eq!(items, (0..).take(ITEMS).collect::<Vec<i64>>(), "each item is received once");
-    // Each failed claim costs a write. Their number shows contention on a machine of any speed.
-    let failed_claims: usize = failed_claims.into_iter().sum();
-    assert!(failed_claims < ITEMS, "{failed_claims} claims failed for {ITEMS} items");
-    println!("queue: {CONSUMERS} consumers receive each of {ITEMS} items once, and most claims succeed");
+    assert_eq!(items, (0..).take(ITEMS).collect::<Vec<i64>>(), "each item is finished once");
+    // Each failed commit costs a write. Their number shows contention on a machine of any speed.
+    let failed_commits: usize = failed_commits.into_iter().sum();
+    assert!(failed_commits < ITEMS, "{failed_commits} commits failed for {ITEMS} items");
+    println!("queue: {CONSUMERS} consumers store one result for each of {ITEMS} items");
     Ok(())
 }
 
@@ -157,12 +167,13 @@ async fn take_turns(client: &Client) -> Outcome {
 }
 
 async fn configure(client: &Client) -> Outcome {
-    client.put("config/color", "red").await?;
-    // All keys with this prefix, in memory.
-    let mut config = client.mirror("config/").await?;
-    let write = client.put("config/color", "blue").into_future();
-    let (revision, _) = tokio::try_join!(config.changed(), write)?;
-    let color = config.get("config/color").ok_or("the key is missing")?.value;
-    println!("configuration: the color is {color:?} since revision {revision}");
+    let settings: Map<String, String> = client.typed("config");
+    let [red, blue] = ["red", "blue"].map(str::to_owned);
+    settings.insert("color", &red).await?;
+    // All entries of this map, in memory.
+    let mut config = settings.mirror().await?;
+    tokio::try_join!(config.changed(), settings.insert("color", &blue))?;
+    let color = config.get("color")?.ok_or("the key is missing")?;
+    println!("configuration: the color is {color}");
     Ok(())
 }
