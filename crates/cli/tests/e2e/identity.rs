@@ -49,11 +49,13 @@ impl Server {
         Self::start(setup, "1", &[format!("1={peer},{advertised}")], listen).await
     }
 
-    /// Stops the server, and makes a backup of its data.
+    /// Stops the server, and makes a backup from a copy of its data. `recover` disables the directory that it reads.
     async fn save(&mut self, file: &Path) {
         self.process.kill();
+        let [data, copy] = ["data", "copy"].map(|name| self.folder.path().join(name));
+        assert!(std::process::Command::new("cp").arg("-a").arg(data).arg(&copy).status().unwrap().success());
         let mut command = raftmap();
-        command.args(["recover", "--yes", "--out"]).arg(file).arg(self.folder.path().join("data"));
+        command.args(["recover", "--yes", "--out"]).arg(file).arg(copy);
         run(command, 0).await;
     }
 
