@@ -223,7 +223,7 @@ impl Import {
             let databases = if chosen.is_some() { Databases::First } else { Databases::All };
             existing = ExistingKeys::of_redis(chosen, self.merge);
             self.connect.block_on(async {
-                let client = self.connect.bulk_client().await?.pinned();
+                let client = self.connect.bulk_client().await?;
                 // Copying a server can take long, and is never continued.
                 if self.from_redis.is_some() {
                     existing.look(&client).await?;
@@ -318,7 +318,7 @@ impl Import {
         file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
 
         let (counts, progress) = block_on_all_cores(self.connect.with_explanation(async {
-            let client = self.connect.bulk_client().await?.pinned();
+            let client = self.connect.bulk_client().await?;
             let client = map.as_ref().map_or(client.clone(), |map| client.map(map));
             let members = client.cluster_members().await.map_err(Failure::of_read)?;
             crate::client::features::check(&client, !self.connect.map()?.is_empty(), needed).await?;

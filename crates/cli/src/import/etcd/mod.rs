@@ -55,7 +55,7 @@ pub(super) fn run(
         |error| Failure::Failed(format!("{}\nNothing was written.", source::explain(&access, &error)));
     let began = Instant::now();
     connect.block_on(async {
-        let client = connect.cluster_client().await?.pinned();
+        let client = connect.cluster_client().await?;
         features::check_versions(&client).await?;
         let (mut source, snapshot) = Source::open(&access).await.map_err(unreadable)?;
         let users = missing_users(&client, source.users().await.map_err(unreadable)?).await;
