@@ -25,7 +25,7 @@ Exit codes:
   1    failed; the write was not applied
   2    invalid arguments or input; the write was not applied, and a retry would fail again
   3    outcome unknown; the write may have been applied, or may still be
-  4    no such key (get, revert), the key was not as expected (cas, extend, revert), or it was locked (lock)
+  4    no such key (get, put --keep-ttl, revert), the key was not as expected (cas, extend, revert), or it was locked (lock)
   5    the server stopped (serve): its disk failed, an internal error occurred, or it was removed from the cluster
   6    damaged data directory (check, recover) or backup (check, restore, revert)
   7    something was left out, and the rest was written (import, export, restore, recover)
