@@ -4,6 +4,15 @@ use std::fmt;
 
 use raftmap_proto::v1::failure::Code;
 
+/// In a request: the cluster that it is meant for. In the response to `Members`: the server's cluster. In an error
+/// about another cluster: its field.
+pub const CLUSTER_HEADER: &str = "raftmap-cluster";
+
+/// A stored key, for a message.
+pub(crate) fn quoted(key: &[u8]) -> String {
+    str::from_utf8(key).map_or_else(|_| format!("\"{}\"", key.escape_ascii()), |text| format!("{text:?}"))
+}
+
 /// Why a call failed, and whether its write may have been applied. A failed read is always [`Error::NotApplied`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {

@@ -133,6 +133,8 @@ pub use environment::EnvError;
 #[doc(hidden)]
 pub use environment::certificate_names;
 #[doc(hidden)]
+#[doc(hidden)]
+pub use error::CLUSTER_HEADER;
 pub use error::{AccessRefusal, SetupFailure, with_causes};
 pub use error::{Cause, Error, SetupError};
 #[doc(hidden)]
@@ -144,9 +146,7 @@ pub use lookup::{Lookup, look_up, look_up_within};
 pub use maps::Cleared;
 pub use network::SCANS_MAX;
 #[doc(hidden)]
-pub use network::{
-    CLUSTER_HEADER, ClusterMark, Grpc, HttpConnection, ReportedIdentity, Socket, connect_to_host, set_login,
-};
+pub use network::{ClusterMark, Grpc, HttpConnection, ReportedIdentity, Socket, connect_to_host, set_login};
 pub use outside::outside_transaction;
 pub use raftmap_proto::v1::failure::Code;
 /// Messages of the protocol, for [`Client::members`] and [`Client::status`]. Use the types of [`cluster`] instead.

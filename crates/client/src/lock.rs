@@ -20,10 +20,9 @@ use tokio::task::JoinHandle;
 use crate::call::Running;
 use crate::client::Client;
 use crate::clock::Moment;
-use crate::error::{Cause, Error};
+use crate::error::{Cause, Error, quoted};
 use crate::timeouts::TIMEOUT_MAX;
 use crate::txn::{Expected, Operation, Txn};
-use crate::typed::quoted;
 
 /// The default lease time.
 const TTL: Duration = Duration::from_secs(15);

@@ -6,8 +6,7 @@ use buffa::EnumValue;
 use raftmap_proto::v1::Failure;
 use raftmap_proto::v1::failure::{Code, Outcome};
 
-use crate::error::{AccessRefusal, Cause, Error};
-use crate::network::CLUSTER_HEADER;
+use crate::error::{AccessRefusal, CLUSTER_HEADER, Cause, Error};
 use crate::validity;
 
 /// The longest pause before an attempt, unless a server requests a longer one.

@@ -6,7 +6,6 @@ use std::env;
 
 use clap::Command;
 
-use super::serve::redis_access::PASSWORD_VARIABLE;
 use crate::exit::Failure;
 
 /// The options without which a server is more open, or keeps no backups. The settings file can hold any of them.
@@ -33,10 +32,11 @@ pub(super) fn names() -> Vec<String> {
 }
 
 /// Fails if one of `names` is a misspelling of a protecting variable of `serve`, and that one is not among them.
-pub(super) fn check_spelling(serve: &Command, names: &[String]) -> Result<(), Failure> {
+/// `password` is the variable that has no option.
+pub(super) fn check_spelling(serve: &Command, password: &str, names: &[String]) -> Result<(), Failure> {
     let variables = serve.get_arguments().filter_map(|arg| Some((arg.get_long()?, arg.get_env()?.to_str()?)));
     let (protecting, others): (Vec<_>, Vec<_>) = variables.partition(|(long, _)| PROTECTING.contains(long));
-    let protecting = protecting.into_iter().map(|(_, variable)| variable).chain([PASSWORD_VARIABLE]);
+    let protecting = protecting.into_iter().map(|(_, variable)| variable).chain([password]);
     let protecting: Vec<_> = protecting.collect();
     let is_known = |name: &str| protecting.contains(&name) || others.iter().any(|(_, other)| *other == name);
     for name in names.iter().filter(|name| !is_known(name)) {
@@ -73,7 +73,7 @@ mod tests {
     fn refusal(names: &str) -> Option<String> {
         let serve = with_variables(Serve::augment_args(Command::new("serve")));
         let names: Vec<_> = names.split_whitespace().map(str::to_owned).collect();
-        check_spelling(&serve, &names).err().map(|failure| failure.to_string())
+        check_spelling(&serve, "RAFTMAP_REDIS_PASSWORD", &names).err().map(|failure| failure.to_string())
     }
 
     #[test]

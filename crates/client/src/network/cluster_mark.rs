@@ -8,8 +8,7 @@ use bytes::Bytes;
 use hyper::HeaderMap;
 use hyper::header::HeaderValue;
 
-/// In a request: the cluster that it is meant for. In the response to `Members`: the server's cluster.
-pub const CLUSTER_HEADER: &str = "raftmap-cluster";
+use crate::error::CLUSTER_HEADER;
 
 /// The random identity of a cluster, as a server reports it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

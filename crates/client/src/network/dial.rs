@@ -18,12 +18,11 @@ use tokio::io::BufReader;
 use tokio::sync::{Semaphore, oneshot};
 use tokio_rustls::TlsConnector;
 
-use super::cluster_mark::CLUSTER_HEADER;
 use super::endpoint::Endpoint;
 use super::grpc::{Grpc, Socket};
 use super::login::with_login;
 use super::tcp::connect_to_host;
-use crate::error::with_causes;
+use crate::error::{CLUSTER_HEADER, with_causes};
 use crate::lookup::{Lookup, why_unresolved};
 use crate::retry::Failed;
 use crate::security::{Credentials, Secured};

@@ -38,7 +38,7 @@ mod tcp;
 
 pub use cluster::SCANS_MAX;
 pub(crate) use cluster::{Cluster, Config, READS_MAX, Refresher, Target};
-pub use cluster_mark::{CLUSTER_HEADER, ClusterMark, ReportedIdentity};
+pub use cluster_mark::{ClusterMark, ReportedIdentity};
 pub(crate) use endpoint::Endpoint;
 pub use grpc::{Grpc, Socket};
 pub use http::HttpConnection;

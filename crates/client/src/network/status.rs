@@ -8,8 +8,7 @@ use raftmap_proto::v1::Failure;
 use raftmap_proto::v1::failure::Code;
 use rustls::AlertDescription;
 
-use super::cluster_mark::CLUSTER_HEADER;
-use crate::error::with_causes;
+use crate::error::{CLUSTER_HEADER, with_causes};
 use crate::retry::{Failed, Next};
 
 /// Decodes the details of an error status. Connect allows them to omit the padding.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftmap_proto::v1::failure::Code;
 
-use crate::error::{Cause, Error};
+use crate::error::{Cause, Error, quoted};
 use crate::queues::Name;
 
 /// How many keys a message names.
@@ -66,11 +66,6 @@ impl fmt::Display for WrongType {
 }
 
 impl std::error::Error for WrongType {}
-
-/// A stored key, for a message.
-pub(crate) fn quoted(key: &[u8]) -> String {
-    str::from_utf8(key).map_or_else(|_| format!("\"{}\"", key.escape_ascii()), |text| format!("{text:?}"))
-}
 
 pub(super) fn invalid(reason: String) -> MapError {
     not_applied(Code::INVALID, reason).into()

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::error::{invalid, quoted};
+use super::error::invalid;
 use super::kept_fields::{names_in, unknown_field};
 use super::{Key, Map, MapError};
+use crate::error::quoted;
 
 /// A value with unknown fields, which a closure has read and removed.
 pub(super) struct Removed {

@@ -12,9 +12,10 @@ use tokio::time::Instant;
 
 use super::attempts::{Attempts, Changes};
 use super::changes::Change;
-use super::error::{closure_is_late, invalid, quoted, timed_out};
+use super::error::{closure_is_late, invalid, timed_out};
 use super::{AsKey, Key, Map, MapError};
 use crate::entry::Entry;
+use crate::error::quoted;
 use crate::queues::{Keys, Name};
 
 impl<K: Key, V: 'static> Map<K, V> {

@@ -8,12 +8,12 @@ use raftmap_proto::v1::{MapChanges, RangeCondition};
 
 use super::MapError;
 use super::changes::{Change, Expiry, add_change, add_expiry_read, add_read, has_changed};
-use super::error::{invalid, quoted};
+use super::error::invalid;
 use super::listing::{Listing, Query};
 use super::moves::Removed;
 use super::range::StoredRange;
 use crate::entry::Entry;
-use crate::error::Error;
+use crate::error::{Error, quoted};
 use crate::queues::{Keys, Name};
 
 #[derive(Default)]

@@ -1,7 +1,5 @@
 //! The servers that can load what is written, and the versions of the format that they know.
 
-use super::writer::Written;
-
 /// The first version with streams. Nothing is written in an older one.
 pub(super) const VERSION_OF_STREAMS: u16 = 9;
 /// Adds the counts of added and read entries to streams.
@@ -52,16 +50,17 @@ impl Target {
     }
 }
 
-/// The servers that load what was written for the default target, for a sentence.
-pub fn servers_for(written: Written) -> String {
-    let servers = match written.version {
+/// The servers that load what was written for the default target, for a sentence. The arguments are those of
+/// [`Written`](super::Written).
+pub fn servers_for(version: u16, has_disputed_size: bool) -> String {
+    let servers = match version {
         ..VERSION_OF_COUNTS => "Redis 6 or later, and Valkey",
         VERSION_OF_COUNTS => "Redis 7.0 or later, and Valkey",
         VERSION_OF_ACTIVE_TIMES => "Redis 7.2 or later, and Valkey",
         VERSION_OF_FIELD_EXPIRY..VERSION_OF_VALKEY => "Redis 7.4 or later",
         VERSION_OF_VALKEY.. => "Valkey 9 or later",
     };
-    match written.has_disputed_size {
+    match has_disputed_size {
         true => format!(
             "{servers}, but not Redis 8.8.0 to 8.8.4, Redis 8.10.0 to 8.10.3 or Valkey 9.1.0 to 9.1.2"
         ),

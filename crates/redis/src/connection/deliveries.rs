@@ -14,8 +14,7 @@ use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::io::Interest;
 use tokio::time::{Instant, sleep};
 
-use super::output::SEND_TIMEOUT;
-use super::shared::Shared;
+use super::shared::{SEND_TIMEOUT, Shared};
 use crate::map::receipts::Receipt;
 use crate::run::upkeep::fire;
 

@@ -12,11 +12,10 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until};
 use tracing::info;
 
+use super::shared::SEND_TIMEOUT;
 use super::stalls::may_stall;
 use super::{Connection, READ_BYTES};
 
-/// How long a client may take to read a reply before it is disconnected.
-pub(super) const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Once a client has read nothing for this long, its replies and messages count as its memory.
 const COUNTED_AFTER: Duration = Duration::from_secs(1);
 /// At most so much of a reply counts, since the largest one exceeds what the port may have.

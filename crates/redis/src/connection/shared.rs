@@ -1,6 +1,7 @@
 //! The parts of a port that its connections use.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use raftmap_redis_data::limits::Limits;
 use tokio_util::sync::CancellationToken;
@@ -11,6 +12,9 @@ use crate::map::receipts::Receipts;
 use crate::relay::{Mesh, Relay};
 use crate::run::Runner;
 use crate::server::Server;
+
+/// How long a client may take to read a reply before it is disconnected.
+pub(super) const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Only connections see all of this. Each part holds the others that it needs.
 pub(crate) struct Shared {

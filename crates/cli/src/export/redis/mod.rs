@@ -220,8 +220,10 @@ impl ForRedis<'_> {
         let path = self.out.map_or_else(String::new, |path| format!("{}: ", path.display()));
         let (keys, databases) = (counted(written.keys, "key"), counted(databases.len() as u64, "database"));
         let server = self.server.and_then(|server| server.to_possible_value());
-        let servers =
-            server.as_ref().map_or_else(|| servers_for(*written), |server| server.get_name().to_owned());
+        let servers = server.as_ref().map_or_else(
+            || servers_for(written.version, written.has_disputed_size),
+            |server| server.get_name().to_owned(),
+        );
         format!(
             "{path}revision {}, {keys} in {databases}, {bytes} bytes, in {seconds:.2} s; for {servers}",
             revisions.last

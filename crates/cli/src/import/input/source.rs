@@ -25,8 +25,9 @@ use crate::import::left_out::LeftOut;
 use crate::import::lines::Format;
 use crate::import::numbered_lines::temporary;
 use crate::import::progress::progress_bar;
+use crate::import::redis::connection::{self, ReadError};
 use crate::import::redis::redis_copy::{Databases, RedisCopy};
-use crate::import::redis::running_redis::{self, ReadError, Remainder, Scope};
+use crate::import::redis::running_redis::{self, Remainder, Scope};
 use crate::io::packing::Unpacked;
 
 /// How much of a file is read to detect its format.
@@ -164,7 +165,7 @@ impl Source {
         // The address may contain a password, so the message does not repeat it.
         let unusable =
             |error| Failure::Usage(format!("--from-redis is not the address of a Redis server: {error}"));
-        let mut info = running_redis::address_of(address).map_err(unusable)?;
+        let mut info = connection::address_of(address).map_err(unusable)?;
         if !scope.is_one_database {
             let settings = info.redis_settings().clone().set_db(0);
             info = info.set_redis_settings(settings);
@@ -172,7 +173,7 @@ impl Source {
         let unreadable = |error: ReadError| {
             Failure::Failed(format!("cannot read Redis at {}: {error}\nNothing was written.", info.addr()))
         };
-        let redis = running_redis::connect(info.clone()).map_err(unreadable)?;
+        let redis = connection::connect(info.clone()).map_err(unreadable)?;
         let (mut copy, bar) = (new_copy()?, progress_bar(0, 0));
         if copy.databases == Databases::First {
             copy.databases = Databases::Only(0);

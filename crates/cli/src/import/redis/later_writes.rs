@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use redis::{Connection, ConnectionInfo, RedisResult, Value};
 
-use super::running_redis::{ReadError, connect};
+use super::connection::{ReadError, connect};
 
 /// The fields of `INFO`.
 struct Info(BTreeMap<String, String>);

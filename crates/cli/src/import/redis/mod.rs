@@ -4,6 +4,7 @@
 //! lines, whether they come from a server or from a file. `settings` and `later_writes` cover what a server has besides
 //! the copied keys.
 
+pub(super) mod connection;
 mod later_writes;
 pub(super) mod redis_copy;
 mod redis_values;

@@ -7,7 +7,7 @@ use raftmap_proto::v1::SettingsRequest;
 use raftmap_redis::dump::Flags;
 use redis::{Connection, RedisResult};
 
-use super::running_redis::is_unknown_command;
+use super::connection::is_unknown_command;
 use crate::client::redis_settings;
 use crate::import::left_out::LeftOut;
 use crate::import::users;

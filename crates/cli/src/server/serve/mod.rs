@@ -11,7 +11,7 @@ mod limits;
 mod members;
 mod ports;
 mod ready_file;
-pub(super) mod redis_access;
+mod redis_access;
 mod redis_limits;
 mod security;
 mod server;
@@ -138,7 +138,7 @@ impl Serve {
     /// Refuses a misspelled variable that would protect the server.
     pub(super) fn check_variables() -> Result<(), Failure> {
         let serve = super::settings::with_variables(Self::augment_args(clap::Command::new("serve")));
-        super::variables::check_spelling(&serve, &super::variables::names())
+        super::variables::check_spelling(&serve, redis_access::PASSWORD_VARIABLE, &super::variables::names())
     }
 
     fn startup(&self) -> Startup {

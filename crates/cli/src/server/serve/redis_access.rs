@@ -12,7 +12,7 @@ use crate::exit::Failure;
 use crate::io::text::read_text;
 
 /// It is no option, because those appear in the list of processes, in the help and in `raftmap config check`.
-pub(crate) const PASSWORD_VARIABLE: &str = "RAFTMAP_REDIS_PASSWORD";
+pub(super) const PASSWORD_VARIABLE: &str = "RAFTMAP_REDIS_PASSWORD";
 
 /// Less than a client may send before it is authenticated.
 const PASSWORD_BYTES_MAX: usize = 4096;
