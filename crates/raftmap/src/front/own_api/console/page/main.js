@@ -54,7 +54,7 @@ function drawBanner() {
   if (!isSilent) return;
   const silence = span(Date.now() - since);
   setText(byId('banner-text'), forwardedScheme
-    ? `This page has reached no server for ${silence}: ${failure.reason}. It shows the state at ${clock(seenAt)}.`
+    ? `This page has reached no server for ${silence}, and shows the state at ${clock(seenAt)}. Details: ${failure.reason.replaceAll('\n', '; ')}.`
     : `Server ${view.by}, which serves this page, has not responded for ${silence}. This page shows its state at ${clock(seenAt)}.`);
   const others = view.members.filter((member) => !member.isOwn && consoleOf(member.address));
   const says = others.map((member) => member.address).join();
