@@ -46,7 +46,7 @@ impl Route {
 
     /// Takes the addresses from a response to `Cluster/Members`, unless it is an error.
     fn learn(&mut self, response: &Response<Bytes>, endpoints: &[String]) {
-        let body = Some(response.body()).filter(|_| response.status().is_success());
+        let body = response.status().is_success().then(|| response.body());
         let Some(Ok(MembersResponse { members, .. })) = body.map(|body| serde_json::from_slice(body)) else {
             return;
         };
