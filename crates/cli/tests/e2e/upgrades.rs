@@ -9,7 +9,7 @@ use futures::TryStreamExt;
 use raftmap_client::typed::Transaction;
 use raftmap_client::{Map, MapError, MemberStatus};
 use raftmap_raft::NodeId;
-use raftmap_state::{LEVEL, LEVEL_OF_ELEMENTS, LEVEL_OF_MAP_TXNS};
+use raftmap_state::{LEVEL, LEVEL_OF_ELEMENTS, LEVEL_OF_MAP_TXNS, LEVEL_OF_RANGE_TXNS};
 
 use crate::redis::{ARGUMENTS, Redis};
 use crate::redis_databases::{ask, connect};
@@ -67,7 +67,7 @@ impl World {
     }
 
     /// The highest feature level that the first server understands.
-    async fn level_of_program(&self) -> u32 {
+    pub(crate) async fn level_of_program(&self) -> u32 {
         let has_level = |status: &MemberStatus| status.feature_level_understood > 0;
         self.status_when(self.ids()[0], "with its level", has_level).await.feature_level_understood
     }
@@ -236,9 +236,13 @@ async fn typed_maps_work_at_released_servers_and_transactions_once_all_are_upgra
         } else {
             transact().await.unwrap();
         }
-        let refused = clients[0].transaction(count_keys).await.unwrap_err();
-        assert!(refused.to_string().contains("ranges in transactions need newer servers"), "{refused}");
-        assert_eq!(counts[0].get("keys").await.unwrap(), None);
+        if old_level < LEVEL_OF_RANGE_TXNS.into() {
+            let refused = clients[0].transaction(count_keys).await.unwrap_err();
+            assert!(refused.to_string().contains("ranges in transactions need newer servers"), "{refused}");
+            assert_eq!(counts[0].get("keys").await.unwrap(), None);
+        } else {
+            clients[0].transaction(count_keys).await.unwrap();
+        }
         world.restart_new(id).await;
     }
     world.wait_for_level(&ids, LEVEL.into()).await;

@@ -47,6 +47,7 @@ async fn all_revisions_survive_a_crash_of_all_servers_during_the_raise() {
     })
     .await;
     world.form().await;
+    let raises = world.level_of_program().await < LEVEL.into();
     let (ids, mut lists) = (world.ids(), BTreeMap::new());
     for (nth, id) in ids.iter().enumerate() {
         let other = ids[(nth + 1) % 3];
@@ -56,8 +57,10 @@ async fn all_revisions_survive_a_crash_of_all_servers_during_the_raise() {
         tokio::join!(write(&etcd, &mut lists, &is_over), async {
             world.restart_new(*id).await;
             if nth == 2 {
-                // The raise is applied, but no table has it yet.
-                world.wait_for_log(other, mark, LEVEL_RAISED).await;
+                if raises {
+                    // The raise is applied, but no table has it yet.
+                    world.wait_for_log(other, mark, LEVEL_RAISED).await;
+                }
                 world.kill_all().unwrap();
             }
             is_over.store(true, Ordering::Relaxed);
