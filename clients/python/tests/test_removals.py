@@ -121,3 +121,14 @@ def test_the_limit_of_the_servers_decides(start: Callable[..., Servers], limit: 
             with pytest.raises(NotApplied, match="pass a `limit`"):
                 keys.delete_range(0)
         assert keys.delete_range(0, limit) == min(count, limit)
+
+
+def test_a_range_delete_whose_only_bound_is_none_is_refused(client: Any, raw: Client) -> None:
+    fill(raw, 5)
+    keys = client.typed("removals", str, int)
+    with pytest.raises(TypeError, match="`prefix` is None"):
+        keys.delete_range(prefix=None, limit=1000)
+    with pytest.raises(TypeError, match="`start` is None"):
+        raw.transact(lambda tx: tx[raw.typed("removals", str, int)].delete_range(None))
+    assert keys.count() == 5
+    assert [keys.delete_range(reverse=True, limit=1), keys.delete_range("k", None)] == [1, 4]

@@ -6,7 +6,7 @@ from numbers import Integral
 from typing import Any
 
 #: An argument that was not given.
-MISSING: Any = object()
+MISSING: Any = sentinel("MISSING")
 
 
 def check_integer(name: str, value: object, hint: str = "") -> None:
@@ -25,6 +25,17 @@ def check_seconds(name: str, value: object, *, is_optional: bool = True) -> None
         return
     if isinstance(value, bool) or not hasattr(value, "__float__"):
         raise TypeError(f"`{name}` must be a number of seconds, not {type(value).__name__}")
+
+
+def bounds_to_delete(**bounds: Any) -> dict[str, Any]:
+    """Turns the bounds that were not given into `None`.
+
+    Elsewhere, `None` means no bound. But a variable that holds it by mistake must not select every key for deletion.
+    """
+    given = {name: bound for name, bound in bounds.items() if bound is not MISSING}
+    if given and all(bound is None for bound in given.values()):
+        raise TypeError(f"`{next(iter(given))}` is None, so the range has all keys: if you mean that, pass no bound")
+    return dict.fromkeys(bounds) | given
 
 
 def check_map_name(name: object) -> None:

@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator, Awaitable, Coroutine, Generator, Iter
 from datetime import timedelta
 from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, Unpack, overload
 
-from ._arguments import MISSING
+from ._arguments import MISSING, bounds_to_delete
 from ._async_typed_map import AsyncTypedMap
 from ._attempt import Attempt
 from ._coding import Coding, K, V
@@ -192,16 +192,17 @@ class AsyncTransactionMap(View[K, V]):
 
     def delete_range(
         self,
-        start: Bound[K] = None,
-        end: Bound[K] = None,
+        start: Bound[K] = MISSING,
+        end: Bound[K] = MISSING,
         *,
-        after: Bound[K] = None,
-        prefix: Bound[K] = None,
+        after: Bound[K] = MISSING,
+        prefix: Bound[K] = MISSING,
         reverse: bool = False,
         limit: int | None = None,
     ) -> Coroutine[Any, Any, int]:
         """Deletes the keys of a range with the commit, and returns their number. They must fit one request."""
-        query = self._query(start=start, end=end, after=after, prefix=prefix, reverse=reverse, limit=limit)
+        bounds = bounds_to_delete(start=start, end=end, after=after, prefix=prefix)
+        query = self._query(**bounds, reverse=reverse, limit=limit)
         return self._note("delete_range", self._delete_range(query))
 
 

@@ -7,7 +7,7 @@ from datetime import date, timedelta
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, Unpack, overload
 from uuid import UUID
 
-from ._arguments import MISSING
+from ._arguments import MISSING, bounds_to_delete
 from ._attempt import Attempt, Listed
 from ._blocking import run
 from ._coding import Coding, K, V
@@ -264,16 +264,17 @@ class TransactionMap(View[K, V]):
 
     def delete_range(
         self,
-        start: Bound[K] = None,
-        end: Bound[K] = None,
+        start: Bound[K] = MISSING,
+        end: Bound[K] = MISSING,
         *,
-        after: Bound[K] = None,
-        prefix: Bound[K] = None,
+        after: Bound[K] = MISSING,
+        prefix: Bound[K] = MISSING,
         reverse: bool = False,
         limit: int | None = None,
     ) -> int:
         """Deletes the keys of a range with the commit, and returns their number. They must fit one request."""
-        query = self._query(start=start, end=end, after=after, prefix=prefix, reverse=reverse, limit=limit)
+        bounds = bounds_to_delete(start=start, end=end, after=after, prefix=prefix)
+        query = self._query(**bounds, reverse=reverse, limit=limit)
         return run(self._delete_range(query))
 
 

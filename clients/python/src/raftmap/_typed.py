@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar
 
 from . import _calls as calls
 from . import _shared_updates, _transaction_calls
-from ._arguments import MISSING, check_flag
+from ._arguments import MISSING, bounds_to_delete, check_flag
 from ._calls import Call
 from ._coding import Coding, K, Original, V
 from ._core import Core
@@ -153,9 +153,10 @@ class TypedCalls(Generic[K, V]):
     async def delete_range(
         self, start: Bound[K], end: Bound[K], after: Bound[K], prefix: Bound[K], reverse: bool, limit: int | None
     ) -> int:
-        if limit is None and self._coding.keys.bounds(start, end, after, prefix) == (b"", b""):
+        bounds = bounds_to_delete(start=start, end=end, after=after, prefix=prefix)
+        if limit is None and self._coding.keys.bounds(**bounds) == (b"", b""):
             raise ValueError("this range has all keys: to delete them, use `clear`")
-        query = query_of(self._coding, start=start, end=end, after=after, prefix=prefix, reverse=reverse, limit=limit)
+        query = query_of(self._coding, **bounds, reverse=reverse, limit=limit)
         if not query:
             return 0
         check_not_escaping(self._core, "delete_range")

@@ -217,11 +217,11 @@ class TypedMap(MutableMapping[K, V]):
 
     def delete_range(
         self,
-        start: Bound[K] = None,
-        end: Bound[K] = None,
+        start: Bound[K] = MISSING,
+        end: Bound[K] = MISSING,
         *,
-        after: Bound[K] = None,
-        prefix: Bound[K] = None,
+        after: Bound[K] = MISSING,
+        prefix: Bound[K] = MISSING,
         reverse: bool = False,
         limit: int | None = None,
     ) -> int:
