@@ -63,7 +63,7 @@ impl Release {
 #[test]
 fn no_release_is_left_out() {
     let folders = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/releases")).unwrap();
-    let folders = folders.map(Result::unwrap).filter(|entry| entry.path().is_dir());
+    let folders = folders.map(Result::unwrap).filter(|entry| entry.path().join("data.tar.xz").exists());
     let folders: BTreeSet<String> = folders.map(|entry| entry.file_name().into_string().unwrap()).collect();
     assert_eq!(folders, RELEASES.iter().map(|release| release.0.to_owned()).collect());
 }

@@ -21,6 +21,7 @@ mod map_txns;
 mod maps;
 mod members;
 mod model;
+mod old_logs;
 mod ranges;
 mod reads;
 mod refused;
