@@ -41,19 +41,12 @@ const NEXT_BY_CODE = {
 };
 
 /**
- * What differs in a scan that has returned nothing yet, and in a watch: while a cluster is upgraded, some servers do not know watches.
- * @type {Record<"scan" | "watch", Record<string, Next>>}
- */
-const NEXT_IN = { scan: { SCAN_LOST: "elsewhere" }, watch: { UNSUPPORTED: "elsewhere" } };
-
-/**
  * @typedef {object} FailedFacts
  * @property {Next} next
  * @property {string} server
  * @property {boolean} maybeApplied whether this attempt may have changed the map, or may still
  * @property {boolean} isTimeout
  * @property {boolean} isUnresolved whether the server's name could not be looked up, because no name server responds
- * @property {number} httpStatus of a response that is no success, or 0
  * @property {string} code
  * @property {string} field
  * @property {number} limit
@@ -76,7 +69,6 @@ class Failed extends Error {
       maybeApplied: false,
       isTimeout: false,
       isUnresolved: false,
-      httpStatus: 0,
       code: "",
       field: "",
       limit: 0,
@@ -91,9 +83,9 @@ class Failed extends Error {
     return new Failed(this.message, { ...this.facts, ...facts });
   }
 
-  /** The same failure, as it counts in such a call. @param {"scan" | "watch"} kind */
-  in(kind) {
-    return this.with({ next: NEXT_IN[kind][this.facts.code] ?? this.facts.next });
+  /** The same failure, as it counts in a scan: another server can start a lost scan again. */
+  inScan() {
+    return this.facts.code === "SCAN_LOST" ? this.with({ next: "elsewhere" }) : this;
   }
 
   /** What a call ends with that was stopped outside of its attempts. @param {boolean} [maybeApplied] */

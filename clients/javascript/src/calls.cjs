@@ -53,11 +53,6 @@ class Calls {
     return calls;
   }
 
-  /** The cluster that these calls go to. */
-  get home() {
-    return this.#runner.network.home;
-  }
-
   /** Calls on behalf of several clients that share the connections, which do not end with any one of them. @returns {Calls} */
   get shared() {
     return this.ofMap("");
@@ -249,9 +244,7 @@ class Calls {
             connection = undefined;
             if (!(error instanceof Failed)) throw error;
             isSlow = error.facts.isTimeout && !error.facts.code && asked.isOpen;
-            const failed = error.in("watch");
-            runner.network.learn(asked, failed);
-            throw failed;
+            throw error;
           }
         });
         return { page, isSlow: false };

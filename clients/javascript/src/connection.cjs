@@ -156,7 +156,7 @@ class Connection {
       const { status, text } = await this.#owed(limit.wait(read(stream)));
       const response = parseJson(text);
       if (status === 200 && response) return response;
-      throw this.#refusal(response, `the response has HTTP status ${status}`).with({ httpStatus: status });
+      throw this.#refusal(response, `the response has HTTP status ${status}`);
     } catch (error) {
       stream.close(NGHTTP2_CANCEL);
       throw this.#failed(error);
@@ -242,7 +242,7 @@ class Connection {
         try {
           return await this.#owed(limit.wait(responses.next(onPiece)));
         } catch (error) {
-          throw this.#failed(error).in("scan");
+          throw this.#failed(error).inScan();
         }
       },
       send: (/** @type {string} */ further) => responses.send(further),

@@ -9,7 +9,7 @@ const { Failed } = require("./attempts.cjs");
 const { Connection } = require("./connection.cjs");
 const { HEADER, Home } = require("./home.cjs");
 const { Lookups } = require("./lookup.cjs");
-const { Servers } = require("./servers.cjs");
+const { Servers, refuseOldServer } = require("./servers.cjs");
 const { Changes } = require("./waiting.cjs");
 
 const CONNECT_TIMEOUT_MS = 2000;
@@ -164,10 +164,11 @@ class Network {
     return connection;
   }
 
-  /** Learns the members, or closes a connection that leads to another cluster. @param {Connection} connection @param {number} timeoutMs */
+  /** Learns the members. Throws if the server is too old, or belongs to another cluster. @param {Connection} connection @param {number} timeoutMs */
   async #verify(connection, timeoutMs) {
     const { home, server } = connection;
     const { response, seen } = await connection.greet(timeoutMs);
+    refuseOldServer(response);
     const verdict = home.judge(seen);
     if (verdict === "own") this.#servers.adopt(response);
     // Learned addresses are not used until the identity is known.

@@ -15,7 +15,7 @@ const MESSAGE_LENGTH_MAX = 256 << 10;
 
 const IDLE_STREAMS_MAX = 8;
 
-/** The calls that every version of the server takes in a pipeline, with their fields in `TaggedRequest`. @type {Record<string, string>} */
+/** The calls that a pipeline takes, with their fields in `TaggedRequest`. @type {Record<string, string>} */
 const FIELDS = { "Map/Get": "get", "Map/Put": "put", "Map/Delete": "delete", "Map/Txn": "txn" };
 
 /** @typedef {import("node:http2").ClientHttp2Stream} Stream */

@@ -8,7 +8,7 @@ const { NotApplied } = require("./errors.cjs");
 const { FIRST_PAGE_BYTES, Loop } = require("./loop.cjs");
 const { Limit } = require("./waiting.cjs");
 
-// How long loops use `Map/Scan` at a server where `Ranges/Read` does not work.
+// How long loops use `Map/Scan` at an address whose proxy holds back `Ranges/Read`.
 const UNPACED_MS = 60_000;
 const COUNT_RESTARTS_MAX = 3;
 
@@ -87,24 +87,10 @@ class Ranges {
         while (!counted.done) counted = await this.#next(stream, options);
         return Number(counted.keys ?? 0);
       } catch (error) {
-        if (!(error instanceof NotApplied)) throw error;
-        if (error.code === "UNSUPPORTED") return await this.#countByScan(message, options);
-        if (!stream || error.isFinal || restarts === COUNT_RESTARTS_MAX) throw error;
+        if (!stream || !(error instanceof NotApplied) || error.isFinal || restarts === COUNT_RESTARTS_MAX) throw error;
       } finally {
         stream?.close();
       }
-    }
-  }
-
-  /** @param {import("./loop.cjs").ScanMessage} message @param {CallOptions} options */
-  async #countByScan(message, options) {
-    const loop = this.loop({ ...message, keysOnly: true }, options);
-    try {
-      let count = 0;
-      for (let entries; (entries = await loop.nextPage()); ) count += entries.length;
-      return count;
-    } finally {
-      loop.close();
     }
   }
 
@@ -123,7 +109,7 @@ class Ranges {
     });
   }
 
-  /** Falls back to `Map/Scan` for an older server, and for a proxy that waits for the end of a request. @param {Call} call @param {Message} scan */
+  /** Falls back to `Map/Scan` behind a proxy that waits for the end of a request. @param {Call} call @param {Message} scan */
   async #openLoop(call, scan) {
     const { unpacedUntil } = this.#runner;
     const connection = await this.#pick(call, scan);
@@ -137,7 +123,7 @@ class Ranges {
       if (!(error instanceof Failed)) throw error;
       const { code, next } = error.facts;
       const isBuffered = !code && next === "elsewhere" && connection.isOpen && !connection.isDuplex;
-      if (code !== "UNSUPPORTED" && !isBuffered) {
+      if (!isBuffered) {
         this.#learn(connection, error);
         throw error;
       }

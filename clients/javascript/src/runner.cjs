@@ -200,7 +200,7 @@ class Runner {
     const timeoutMs = attempts.attemptTimeoutMs(performance.now(), text.length, waitMs, this.network.hasOneMember);
     // A retry is sent alone, since other calls in its message may have caused the failure.
     let response;
-    if (waitMs > 0 || method === "Turns/Take" || method === "Transactions/Hold") response = connection.callWaiting(method, text, timeoutMs, limit);
+    if (waitMs > 0 || method === "Turns/Take") response = connection.callWaiting(method, text, timeoutMs, limit);
     else if (attempts.isFirst) response = connection.callTogether(method, text, timeoutMs, limit);
     else response = connection.call(method, text, timeoutMs, limit);
     const record = message.session ? (/** @type {any} */ answer) => {

@@ -19,6 +19,7 @@ const REFRESH_MAX = 30_000; // all addresses of a cluster can change while a cli
  * @property {string} id
  * @property {string} [clientAddress]
  * @property {boolean} [leader]
+ * @property {string} [version] Only the server that responds has one.
  */
 
 /**
@@ -29,6 +30,16 @@ const REFRESH_MAX = 30_000; // all addresses of a cluster can change while a cli
  * @property {string} [clusterId]
  * @property {Member[]} [members]
  */
+
+/**
+ * Throws for a server that is older than 0.5.0. Such a server skips the fields that it does not know, and leaves out some that this client
+ * relies on: without the cluster's time, a mirror would return expired entries.
+ * @param {Members} response
+ */
+function refuseOldServer({ members = [] }) {
+  const old = members.find(({ version = "" }) => /^0\.[0-4]\./.test(version));
+  if (old) throw new Failed(`the server runs raftmap ${old.version}: upgrade it to 0.5.0 or later`, { next: "end", code: "UNSUPPORTED" });
+}
 
 /** What is known of the connection to one address. */
 class Link {
@@ -226,4 +237,5 @@ function otherCluster(addresses, others) {
 const isOtherCluster = ({ field, server }) => field === HEADER && server === "";
 
 exports.isOtherCluster = isOtherCluster;
+exports.refuseOldServer = refuseOldServer;
 exports.Servers = Servers;

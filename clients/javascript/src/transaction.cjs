@@ -71,7 +71,7 @@ async function runWhenTrue(calls, transaction, waitMs, options) {
     const result = await run(calls, { ...transaction, waitMs: Math.ceil(atOnceMs) }, options);
     const now = uptimeMs();
     if (result.succeeded || now >= until) return result;
-    // An older server does not wait, and neither does an attempt that was repeated. If the signal ends the pause, the next call says so.
+    // The server does not wait in an attempt that was repeated. If the signal ends the pause, the next call says so.
     if (now < asked + atOnceMs) await sleep(Math.min(pauseMs, until - now), undefined, { signal: options.signal }).catch(() => {});
   }
 }

@@ -60,7 +60,6 @@ class Watch {
   /** What came since the last revision that was complete. @type {Change[]} */
   #held = [];
   #resets = false;
-  /** Servers of earlier versions do not always tell it. */
   #timeMs = 0;
 
   /** @param {import("./data.cjs").Data | import("./data.cjs").Range} range @param {{ after: bigint | number, keysOnly: boolean }} options */

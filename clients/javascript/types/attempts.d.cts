@@ -17,10 +17,6 @@ export type FailedFacts = {
      * whether the server's name could not be looked up, because no name server responds
      */
     isUnresolved: boolean;
-    /**
-     * of a response that is no success, or 0
-     */
-    httpStatus: number;
     code: string;
     field: string;
     limit: number;
@@ -34,7 +30,6 @@ export type FailedFacts = {
  * @property {boolean} maybeApplied whether this attempt may have changed the map, or may still
  * @property {boolean} isTimeout
  * @property {boolean} isUnresolved whether the server's name could not be looked up, because no name server responds
- * @property {number} httpStatus of a response that is no success, or 0
  * @property {string} code
  * @property {string} field
  * @property {number} limit
@@ -52,8 +47,8 @@ declare class Failed extends Error {
     constructor(reason: string, facts?: Partial<FailedFacts>);
     /** The same failure with other facts. @param {Partial<FailedFacts>} facts */
     with(facts: Partial<FailedFacts>): Failed;
-    /** The same failure, as it counts in such a call. @param {"scan" | "watch"} kind */
-    in(kind: "scan" | "watch"): Failed;
+    /** The same failure, as it counts in a scan: another server can start a lost scan again. */
+    inScan(): Failed;
     /** What a call ends with that was stopped outside of its attempts. @param {boolean} [maybeApplied] */
     toError(maybeApplied?: boolean): NotApplied;
     /**

@@ -15,8 +15,6 @@ declare class Calls {
     inMap(name: string): Calls;
     /** The same calls, but they do not wait for their turn: a lock would be lost meanwhile. @returns {Calls} */
     get atOnce(): Calls;
-    /** The cluster that these calls go to. */
-    get home(): import("./home.cjs").Home;
     /** Calls on behalf of several clients that share the connections, which do not end with any one of them. @returns {Calls} */
     get shared(): Calls;
     /** Lets the signal and `close` stop a limit, and returns what takes that back. @param {import("./waiting.cjs").Limit} limit @param {CallOptions} options */

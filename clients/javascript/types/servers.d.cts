@@ -1,10 +1,15 @@
 export { isOtherCluster };
+export { refuseOldServer };
 export { Servers };
 import { Failed } from "./attempts.cjs";
 export type Member = {
     id: string;
     clientAddress?: string;
     leader?: boolean;
+    /**
+     * Only the server that responds has one.
+     */
+    version?: string;
 };
 export type Members = {
     term?: string;
@@ -12,6 +17,27 @@ export type Members = {
     clusterId?: string;
     members?: Member[];
 };
+/**
+ * @typedef {object} Member
+ * @property {string} id
+ * @property {string} [clientAddress]
+ * @property {boolean} [leader]
+ * @property {string} [version] Only the server that responds has one.
+ */
+/**
+ * The response to `Members`, in which numbers are text.
+ * @typedef {object} Members
+ * @property {string} [term]
+ * @property {string} [membershipIndex]
+ * @property {string} [clusterId]
+ * @property {Member[]} [members]
+ */
+/**
+ * Throws for a server that is older than 0.5.0. Such a server skips the fields that it does not know, and leaves out some that this client
+ * relies on: without the cluster's time, a mirror would return expired entries.
+ * @param {Members} response
+ */
+declare function refuseOldServer({ members }: Members): void;
 declare class Servers {
     #private;
     /** Whether the cluster is known to consist of one server. */

@@ -57,9 +57,6 @@ class ServerProcess {
     const exit = await this.#waitForExit(Math.min(GRACE_MS, timeoutMs));
     if (line === undefined) throw this.#error(`was not ready within ${timeoutMs / 1000} s`);
     if (line) throw this.#error(`printed "${line.trim()}" instead of its addresses`, HOW_TO_INSTALL);
-    if (this.#log.includes("unexpected argument '--for-test'")) {
-      throw new Error(`${this.#name} is too old: it lacks \`dev --for-test\`.\n${HOW_TO_INSTALL}`);
-    }
     throw this.#error(`${exit ?? "closed its output"} before it was ready`);
   }
 

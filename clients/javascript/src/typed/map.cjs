@@ -11,7 +11,6 @@ const { Batch } = require("./batch.cjs");
 const { placeOf, refuseNested, runFunction } = require("./draft.cjs");
 const { withEqualKeys } = require("./equal-keys.cjs");
 const { TypedMirror } = require("./mirror.cjs");
-const { isUnsupported, needsUpgrade } = require("./store.cjs");
 const { transact } = require("./updates.cjs");
 const { TypedWatch } = require("./watch.cjs");
 
@@ -359,9 +358,7 @@ class TypedMap {
     if (isEmpty(key)) return await this.#absent(key, undefined);
     const { calls, name } = this.#source;
     const maps = [{ map: name, keys: [keyMessage(this.#coding.encodeKey(key))] }];
-    const { results: [{ entry }], clusterTimeMs = 0 } = await calls.inMap("").read("Transactions/Get", { maps }, options).catch((error) => {
-      throw isUnsupported(error) ? needsUpgrade(error, "reading the remaining time of a key needs") : error;
-    });
+    const { results: [{ entry }], clusterTimeMs = 0 } = await calls.inMap("").read("Transactions/Get", { maps }, options);
     return entry && (entry.expiresAtMs ? Math.max(0, entry.expiresAtMs - clusterTimeMs) : Infinity);
   }
 

@@ -2,31 +2,14 @@
 
 "use strict";
 
-const { performance } = require("node:perf_hooks");
-const { setTimeout: sleep } = require("node:timers/promises");
 const { Draft } = require("./draft.cjs");
 const { Revisions } = require("./revisions.cjs");
-const { Store, isUnsupported, timedOut } = require("./store.cjs");
+const { Store, timedOut } = require("./store.cjs");
 
 /** After this many conflicts, a call asks the leader for a turn. */
 const CONFLICTS_BEFORE_TURN = 2;
 
-// The longest pause after conflicts: in round trips, and as a share of the timeout.
-const PAUSE_ROUND_TRIPS = 64;
-const PAUSE_SHARE = 0.1;
-
 /** @typedef {import("./store.cjs").RequestOptions & { timeoutMs: number }} Options */
-
-/**
- * Whether a call pauses after this many conflicts, if the servers have no turns. It makes 2 attempts in a row, then 3, then 4. An attempt
- * that follows a conflict at once needs no read, so it beats new calls, and a longer series beats shorter ones.
- * @param {number} conflicts
- */
-function endsSeries(conflicts) {
-  let end = 2;
-  for (let length = 3; end < conflicts; length += 1) end += length;
-  return end === conflicts;
-}
 
 class Rounds {
   #calls;
@@ -34,9 +17,6 @@ class Rounds {
   #places;
   /** What the last conflict has returned. @type {(import("../data.cjs").Entry | undefined)[] | undefined} */
   #entries;
-  #hasTurns = true;
-  /** The shortest one, because others may include an election. */
-  #roundTripMs = Infinity;
   /** These two count from the last write. */
   conflicts = 0;
   #revisions = new Revisions();
@@ -59,20 +39,8 @@ class Rounds {
   async #read(options) {
     const known = this.#entries;
     this.#entries = undefined;
-    const isContended = this.conflicts >= CONFLICTS_BEFORE_TURN;
-    try {
-      if (isContended && this.#hasTurns) return (await this.#store.takeTurn(this.#places, this.#places, [], options)).entries;
-      if (isContended && endsSeries(this.conflicts)) {
-        await sleep(Math.random() * Math.min(PAUSE_ROUND_TRIPS * this.#roundTripMs, PAUSE_SHARE * options.timeoutMs));
-      } else if (known) {
-        return known;
-      }
-      return (await this.#store.read(this.#places, options)).entries;
-    } catch (error) {
-      if (!(isContended && this.#hasTurns && isUnsupported(error))) throw error;
-      this.#hasTurns = false;
-      return await this.#read(options);
-    }
+    if (this.conflicts >= CONFLICTS_BEFORE_TURN) return (await this.#store.takeTurn(this.#places, this.#places, [], options)).entries;
+    return known ?? (await this.#store.read(this.#places, options)).entries;
   }
 
   /**
@@ -82,11 +50,9 @@ class Rounds {
    * @param {boolean} [mayBeOld] whether a caller came after the read, so that the entries need a check even if nothing is written
    */
   async write(drafts, options, mayBeOld = false) {
-    const sent = performance.now();
     try {
       const succeeded = await this.#write(drafts, options, mayBeOld);
       this.#calls.keyQueues.answered();
-      this.#roundTripMs = Math.min(this.#roundTripMs, performance.now() - sent);
       this.conflicts = succeeded ? 0 : this.conflicts + 1;
       if (succeeded) this.#revisions = new Revisions();
       return succeeded;
@@ -128,5 +94,4 @@ class Rounds {
 }
 
 exports.CONFLICTS_BEFORE_TURN = CONFLICTS_BEFORE_TURN;
-exports.endsSeries = endsSeries;
 exports.Rounds = Rounds;

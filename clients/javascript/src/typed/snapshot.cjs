@@ -15,7 +15,6 @@ const { merge, nameOf } = require("./listing.cjs");
  * @property {(places: Place[], spans: Span[]) => Promise<import("./store.cjs").Read>} read
  * @property {(query: Query, limit: number) => Promise<import("./listing.cjs").Page>} scan
  * @property {(places: Place[]) => Promise<void>} checkFits
- * @property {() => boolean} hasRanges Whether the servers are known to have conditions on ranges.
  */
 
 /** The default limit of a response. */
@@ -90,8 +89,8 @@ class Snapshot {
       const name = `${listing.storedCount} keys ${nameOf(listing.read)}`;
       if (!this.#ranges.has(name)) this.#ranges.set(name, { span: listing.read, keys: listing.storedCount, revision, countOnly: false });
       this.#revision ??= revision;
-      // Servers that are too old, and too many ranges, would otherwise fail a function that only reads only while others write.
-      if (revision !== this.#revision || !this.#reader.hasRanges() || this.#ranges.size > RANGES_MAX) await this.#readTogether([]);
+      // Too many ranges must always fail. Otherwise, a function that only reads would fail only while others write.
+      if (revision !== this.#revision || this.#ranges.size > RANGES_MAX) await this.#readTogether([]);
       return listing;
     });
   }

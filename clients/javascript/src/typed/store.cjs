@@ -3,15 +3,12 @@
 "use strict";
 
 const { randomBytes } = require("node:crypto");
-const { Failed, wasHeld } = require("../attempts.cjs");
+const { wasHeld } = require("../attempts.cjs");
 const { Entry, entryIn } = require("../data.cjs");
 const { NotApplied } = require("../errors.cjs");
 
 const RELEASE_TIMEOUT_MS = 1000;
 const SCAN_LIMIT_MAX = 2 ** 32 - 1;
-
-/** The clusters that have answered a call of `RangeTransactions`. @type {WeakSet<object>} */
-const withRanges = new WeakSet();
 
 /** @typedef {import("./listing.cjs").Span} Span */
 /** @typedef {import("./draft.cjs").Place} Place */
@@ -37,7 +34,6 @@ const withRanges = new WeakSet();
  * @property {(name: string) => Requests} inMap
  * @property {Requests} atOnce
  * @property {Requests} shared
- * @property {import("../home.cjs").Home} home
  * @property {string} map
  * @property {number} timeoutMs
  * @property {import("./key-queues.cjs").KeyQueues} keyQueues
@@ -88,8 +84,6 @@ class Store {
   #calls;
   /** @type {string | undefined} */
   #turn;
-  /** False once a server has turned out to know only `Transactions/Hold`. */
-  #canTake = true;
 
   /** @param {Requests} calls */
   constructor(calls) {
@@ -98,11 +92,6 @@ class Store {
 
   get hasTurn() {
     return this.#turn !== undefined;
-  }
-
-  /** Whether the servers are known to have conditions on ranges. */
-  get hasRanges() {
-    return withRanges.has(this.#calls.home);
   }
 
   /** The writes that wait for this turn may take up all the room for calls. */
@@ -114,7 +103,9 @@ class Store {
   async read(places, options) {
     if (places.length === 0) return await this.#calls.answer({ revision: 0n, entries: [] });
     const [{ map }] = places;
-    if (places.some((place) => place.map !== map)) return readOf(places, await this.#readMaps("Transactions/Get", places, options));
+    if (places.some((place) => place.map !== map)) {
+      return readOf(places, await this.#requests.read("Transactions/Get", { maps: mapKeysOf(places) }, options));
+    }
     const { revision = 0, results } = await this.#requests.read("Map/Get", { map: map || undefined, keys: places.map(({ key }) => key) }, options);
     return { revision: BigInt(revision), entries: results.map(entryIn) };
   }
@@ -123,7 +114,6 @@ class Store {
   async readWithRanges(places, spans, options) {
     if (spans.length === 0) return await this.read(places, options);
     const response = await this.#requests.read("RangeTransactions/Get", { maps: mapKeysOf(places), ranges: spans.map(mapRangeOf) }, options);
-    withRanges.add(this.#calls.home);
     /** @type {{ keys?: string, newestRevision?: string }[]} */
     const states = response.ranges;
     return { ...readOf(places, response), ranges: states.map(({ keys = 0, newestRevision = 0 }) => ({ keys: Number(keys), newestRevision: BigInt(newestRevision) })) };
@@ -142,35 +132,19 @@ class Store {
    * @param {Place[]} written what the commit will probably write, so that the turn waits for others that read it
    * @param {Span[]} spans the ranges that will be read
    * @param {RequestOptions} options
+   * @returns {Promise<Read>}
    */
   async takeTurn(read, written, spans, options) {
+    const [reads, writes, ranges] = [keysOf(read), keysOf(written), new Map(byMap(spans, ({ map }) => map))];
+    const names = new Set([...reads.keys(), ...writes.keys(), ...ranges.keys()]);
+    const maps = Array.from(names, (map) => ({ map, read: reads.get(map), written: writes.get(map), ranges: ranges.get(map)?.map(boundsOf) }));
     try {
-      return await this.#takeOrHold(read, written, spans, options);
+      return readOf(read, await this.#calls.readAnew("Turns/Take", (send) => this.#take(send, maps), options));
     } catch (error) {
-      // The written keys may exceed a limit. `Hold` also reads them, for which the user may have no right.
+      // The written keys are a guess from earlier attempts, so their number or the user's rights must not fail the call.
       if (!(error instanceof NotApplied && ["DENIED", "TOO_LARGE"].includes(error.code) && written.length > 0)) throw error;
-      return await this.#takeOrHold(read, [], spans, options);
+      return await this.takeTurn(read, [], spans, options);
     }
-  }
-
-  /** @param {Place[]} read @param {Place[]} written @param {Span[]} spans @param {RequestOptions} options @returns {Promise<Read>} */
-  async #takeOrHold(read, written, spans, options) {
-    if (this.#canTake || spans.length > 0) {
-      const [reads, writes, ranges] = [keysOf(read), keysOf(written), new Map(byMap(spans, ({ map }) => map))];
-      const names = new Set([...reads.keys(), ...writes.keys(), ...ranges.keys()]);
-      const maps = Array.from(names, (map) => ({ map, read: reads.get(map), written: writes.get(map), ranges: ranges.get(map)?.map(boundsOf) }));
-      try {
-        return readOf(read, await this.#calls.readAnew("Turns/Take", (send) => this.#take(send, maps), options));
-      } catch (error) {
-        if (!isUnsupported(error) || spans.length > 0) throw error;
-        this.#canTake = false;
-      }
-    }
-    const places = [...new Map([...read, ...written].map((place) => [place.name, place])).values()];
-    const response = await this.#readMaps("Transactions/Hold", places, options);
-    this.#turn = response.turn;
-    const { revision, entries } = readOf(places, response);
-    return { revision, entries: entries.slice(0, read.length) };
   }
 
   /** One attempt. Each has its own ID, because the release of one that has failed may arrive after the next. @param {Send} send @param {object[]} maps */
@@ -181,19 +155,10 @@ class Store {
       this.#turn = response.turn;
       return response;
     } catch (error) {
-      // A proxy may not know the call either.
-      if (error instanceof Failed && (error.facts.code === "UNSUPPORTED" || error.facts.httpStatus === 404)) {
-        throw error.with({ code: "UNSUPPORTED", next: "end" });
-      }
       // The turn may have begun. The caller does not wait for this: its time may be over.
       void this.#end(turn);
       throw error;
     }
-  }
-
-  /** @param {string} method @param {Place[]} places @param {RequestOptions} options */
-  #readMaps(method, places, options) {
-    return this.#requests.read(method, { maps: mapKeysOf(places) }, options);
   }
 
   /**
@@ -216,19 +181,14 @@ class Store {
   }
 
   /**
-   * Like `commit`, for one map and without a turn, which all releases of the server offer. After a conflict, it returns the new entries.
+   * Like `commit`, for one map and without a turn. It can share a message with other calls, and after a conflict it returns the new entries.
    * @param {import("./draft.cjs").Draft[]} drafts
    * @param {RequestOptions} options
    * @returns {Promise<{ succeeded: boolean, entries: (Entry | undefined)[] }>}
    */
   async commitInMap(drafts, options) {
     const message = { ...changesOf(drafts)[0], otherwise: drafts.map(({ place }) => ({ get: place.key })) };
-    const { succeeded = false, results } = await this.#calls.write("Map/Txn", message, options).catch((error) => {
-      // The first release does not know conditions on the expiry, but cannot change one without a new revision either.
-      // During its upgrade, the newer servers refuse them.
-      if (!(error instanceof NotApplied && (error.field === "conditions.expected" || error.code === "UNSUPPORTED"))) throw error;
-      return this.#calls.write("Map/Txn", { ...message, conditions: message.conditions.filter((condition) => "revision" in condition) }, options);
-    });
+    const { succeeded = false, results } = await this.#calls.write("Map/Txn", message, options);
     return { succeeded, entries: succeeded ? [] : results.map(entryIn) };
   }
 
@@ -254,21 +214,13 @@ function timedOut(reason) {
 /** Whether a request ran out of time without a sign of a failed server. After conflicts, those are the cause. @param {unknown} error */
 const ranOutOfTime = (error) => error instanceof NotApplied && (error.code === "DEADLINE" || wasHeld(error) || error.reason.startsWith("no response within"));
 
-/** @param {unknown} error @returns {error is NotApplied} */
-const isUnsupported = (error) => error instanceof NotApplied && error.code === "UNSUPPORTED";
-
-/** The error of a call that the servers do not know yet. @param {NotApplied} error @param {string} what such as "ttlMs needs" */
-const needsUpgrade = (error, what) => new NotApplied({ ...error, reason: `${what} newer servers: upgrade all servers of the cluster`, cause: error });
-
 /** The error of a transaction that deletes a range, and does not fit into one request. @param {NotApplied} error */
 function needsLimit(error) {
   const advice = `pass a limit, such as { limit: ${Math.min(Math.ceil(error.limit / 2) || Infinity, 1000)} }, and repeat the call until it returns 0`;
   return new NotApplied({ ...error, reason: `the range is too large for one atomic step, so nothing was deleted: ${advice}`, cause: error });
 }
 
-exports.isUnsupported = isUnsupported;
 exports.needsLimit = needsLimit;
-exports.needsUpgrade = needsUpgrade;
 exports.ranOutOfTime = ranOutOfTime;
 exports.Store = Store;
 exports.timedOut = timedOut;

@@ -21,7 +21,7 @@ const { nameOf } = require("./listing.cjs");
 const { Revisions } = require("./revisions.cjs");
 const { CONFLICTS_BEFORE_TURN } = require("./rounds.cjs");
 const { Conflict, RANGES_MAX, Snapshot } = require("./snapshot.cjs");
-const { Store, isUnsupported, needsLimit, needsUpgrade, ranOutOfTime, timedOut } = require("./store.cjs");
+const { Store, needsLimit, ranOutOfTime, timedOut } = require("./store.cjs");
 const { Transaction } = require("./tx.cjs");
 
 const KEYS_NAMED_MAX = 5;
@@ -101,7 +101,6 @@ class Call {
       read: (places, spans) => this.#read(places, spans),
       scan: (query, limit) => this.#request(() => this.#store.scan(query, limit, this.#readOptions)),
       checkFits: (places) => this.#request(() => this.#store.checkFits(places, this.#readOptions)),
-      hasRanges: () => this.#store.hasRanges,
     });
     const running = new AsyncFunction();
     const attempt = this.#current = new Attempt(snapshot);
@@ -224,7 +223,6 @@ class Call {
       return response;
     } catch (error) {
       if (this.#snapshot?.deletesRange && error instanceof NotApplied && exceedsRequest(error)) throw needsLimit(error);
-      if (isUnsupported(error)) throw needsUpgrade(error, this.#usesRanges ? "ranges in transactions need" : "transactions over several maps need");
       throw (this.#ticket || this.#conflicts > 0) && ranOutOfTime(error) ? this.#timedOut() : error;
     }
   }

@@ -19,9 +19,9 @@ test("failures are retried as the table of all clients says", () => {
   const names = { elsewhere: "elsewhere", again: "again", new_session: "new session", end: "end" };
   for (const [code, row] of Object.entries(table.failures)) {
     const failed = refused(code, { isNotApplied: false });
-    const { next, next_in_scan: inScan = next, next_in_watch: inWatch = next, maybe_applied: maybeApplied = true } = row;
-    const found = [failed, failed.in("scan"), failed.in("watch")].map(({ facts }) => facts.next);
-    assert.deepEqual(found, [next, inScan, inWatch].map((name) => names[name]), code);
+    const { next, next_in_scan: inScan = next, maybe_applied: maybeApplied = true } = row;
+    const found = [failed, failed.inScan()].map(({ facts }) => facts.next);
+    assert.deepEqual(found, [next, inScan].map((name) => names[name]), code);
     assert.equal(failed.facts.maybeApplied, maybeApplied, code);
   }
   const { next, maybeApplied } = refused("99", { isNotApplied: false }).facts;

@@ -6,7 +6,7 @@ import { Client } from "../../src/index.js";
 import { placeOf } from "../../src/typed/draft.cjs";
 import { KeyQueues } from "../../src/typed/key-queues.cjs";
 import { until } from "../servers.js";
-import { NOT_FOUND, Refusal, startMock } from "./mock.js";
+import { Refusal, startMock } from "./mock.js";
 
 const entryAt = (revision) => ({ entry: { key: "YQ==", value: "MQ==", revision: `${revision}` } });
 const FOUND = { revision: "5", results: [entryAt(5)] };
@@ -84,13 +84,11 @@ for (const [name, increment] of Object.entries(INCREMENTS)) {
     assert.deepEqual([taken().length, released()], [1, taken()]);
   });
 
-  for (const [who, Take] of [["a server", new Refusal("UNSUPPORTED")], ["a proxy", NOT_FOUND]]) {
-    test(`${name} uses Hold if ${who} does not know Take`, async (context) => {
-      const { client, sent, taken, released } = await start(context, { Take, Hold: { ...FOUND, turn: "9" } });
-      await increment(client);
-      assert.deepEqual([taken().length, sent("Commit").at(-1).turn, released()], [1, "9", []]);
-    });
-  }
+  test(`${name} fails if the servers do not know a call`, async (context) => {
+    const { client, taken } = await start(context, { Take: new Refusal("UNSUPPORTED") });
+    await assert.rejects(increment(client), { name: "NotApplied", code: "UNSUPPORTED", isFinal: true });
+    assert.equal(taken().length, 1);
+  });
 }
 
 test("each request for a turn has its own ID, and a failed one is released", async (context) => {
@@ -106,7 +104,7 @@ for (const changes of [true, false]) {
   test(`an error about conflicts names ${changes ? "only the key that has changed" : "no key if none is seen to change"}`, async (context) => {
     let revision = 3;
     const found = () => ({ revision: "5", results: [entryAt(2), entryAt(changes ? revision++ : revision)] });
-    const { client } = await start(context, { Get: found, Txn: found, Take: found, Hold: found, Commit: {} });
+    const { client } = await start(context, { Get: found, Txn: found, Take: found, Commit: {} });
     const [one, two] = [client.typed("m"), client.typed("n")];
     const results = await Promise.allSettled([
       client.transact(async (tx) => tx.set(one, "b", (await tx.getMany(one, ["a", "b"])).length), { timeoutMs: 2000 }),

@@ -42,7 +42,23 @@ test("the only server of a cluster has all the time of a call", async (context) 
   client.close();
 });
 
-test("a call that waits for its turn fails when no server answers", async (context) => {
+test("a server before 0.5.0 gets no call", async (context) => {
+  const put = async (version) => {
+    const mock = await startMock(context, { Members: { term: "1", members: [{ id: "1" }, { id: "2", version }] } });
+    const client = new Client(mock.address, { timeoutMs });
+    context.after(() => client.close());
+    const outcome = await client.put("a", "1").catch((error) => error);
+    return { outcome, methods: new Set(mock.requests.map(({ method }) => method)) };
+  };
+  for (const version of ["0.1.0", "0.4.0"]) {
+    const { outcome: { name, code, isFinal, reason }, methods } = await put(version);
+    assert.deepEqual([name, code, isFinal, [...methods]], ["NotApplied", "UNSUPPORTED", true, ["Members"]]);
+    assert.ok(reason.endsWith(`the server runs raftmap ${version}: upgrade it to 0.5.0 or later`), reason);
+  }
+  for (const version of ["0.5.0", "0.10.0", "1.0.0"]) assert.equal((await put(version)).outcome, 5n);
+});
+
+test("a call that waits in the client's queue fails when no server answers", async (context) => {
   const mock = await startMock(context, { Get: undefined });
   const client = new Client(mock.address, { timeoutMs });
   const others = numbers(200).map(() => client.get("a").catch(() => {}));

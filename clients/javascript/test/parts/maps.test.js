@@ -6,7 +6,7 @@ import { Client, absent, put } from "../../src/index.js";
 import { until } from "../servers.js";
 import { startMock } from "./mock.js";
 
-const METHODS = ["Delete", "DropMap", "Get", "Put", "Scan", "Txn", "WatchPage"];
+const METHODS = ["Delete", "DropMap", "Get", "Put", "Read", "Scan", "Txn", "WatchPage"];
 
 /** Makes each kind of call. @param {Client} client */
 async function use(client) {

@@ -16,9 +16,6 @@ export class Refusal {
   }
 }
 
-/** The answer of a proxy that has no route for a call. */
-export const NOT_FOUND = {};
-
 /** What it answers unless a test says something else. A function gets the request. `undefined`: no answer. */
 const ANSWERS = {
   Members: { term: "1" },
@@ -30,9 +27,8 @@ const ANSWERS = {
   Maps: { maps: ["", "carts"] },
   Txn: { revision: "5", succeeded: true, results: [{}] },
   Scan: { revision: "5", entries: [ENTRY], done: true },
+  Read: { revision: "5", entries: [ENTRY], done: true },
   WatchPage: { through: "5", reset: true },
-  Take: new Refusal("UNSUPPORTED"),
-  Hold: new Refusal("UNSUPPORTED"),
 };
 
 /** @param {string} text */
@@ -58,21 +54,21 @@ export async function startMock(context, { delayMs = 0, ...changes } = {}) {
     stream.on("error", () => {});
     const method = headers[":path"].split("/").pop();
     if (method === "Pipeline") return; // like a proxy that waits for the end of a request
-    if (method === "Read") { // like a released server
-      stream.respond({ ":status": 200 });
-      return stream.end(envelope(JSON.stringify({ error: new Refusal("UNSUPPORTED") }), 2));
-    }
     const pieces = [];
-    for await (const piece of stream) pieces.push(piece);
+    for await (const piece of stream.iterator({ destroyOnReturn: false })) {
+      pieces.push(piece);
+      if (method === "Read") break; // its request stays open for further pages
+    }
     const body = Buffer.concat(pieces);
-    const request = JSON.parse(body[0] === 0 ? body.subarray(5) : body);
+    const message = JSON.parse(body[0] === 0 ? body.subarray(5) : body);
+    const request = message.scan ?? message;
     mock.requests.push({ method, request, timeoutMs: Number(headers["connect-timeout-ms"]) });
     const answer = typeof answers[method] === "function" ? answers[method](request) : answers[method];
     if (delayMs > 0 && method !== "Members") await sleep(delayMs);
     if (answer === undefined || stream.destroyed) return;
-    stream.respond({ ":status": answer instanceof Refusal ? 400 : answer === NOT_FOUND ? 404 : 200 });
+    stream.respond({ ":status": answer instanceof Refusal ? 400 : 200 });
     const text = JSON.stringify(answer);
-    stream.end(["Scan", "Count"].includes(method) ? Buffer.concat([envelope(text), envelope("{}", 2)]) : text);
+    stream.end(["Scan", "Read", "Count"].includes(method) ? Buffer.concat([envelope(text), envelope("{}", 2)]) : text);
   });
   mock.close = () => {
     server.close();

@@ -15,7 +15,7 @@ async function start(context) {
   context.after(() => client.close());
   /** Of the reads since the last call. */
   const freshness = () => mock.requests.splice(0)
-    .filter(({ method }) => ["Get", "Scan", "Count"].includes(method))
+    .filter(({ method }) => ["Get", "Scan", "Read", "Count"].includes(method))
     .map(({ request: { consistency = "exact", minRevision = 0 } }) => `${consistency} ${minRevision}`);
   const exact = client.typed("m");
   return { client, exact, stale: exact.stale(), freshness, state };

@@ -1,4 +1,4 @@
-// What updates do when servers do not answer, are old, or always report a conflict.
+// What updates do when servers do not answer, or always report a conflict.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -6,7 +6,6 @@ import { setImmediate as nextTurn } from "node:timers/promises";
 import { Client } from "../../src/index.js";
 import { placeOf } from "../../src/typed/draft.cjs";
 import { KeyQueues } from "../../src/typed/key-queues.cjs";
-import { endsSeries } from "../../src/typed/rounds.cjs";
 import { Refusal, startMock } from "./mock.js";
 
 const increment = (count = 0) => count + 1;
@@ -20,10 +19,6 @@ async function start(context, answers) {
   return { client, map: client.typed("stock"), sent };
 }
 
-test("series of attempts get longer", () => {
-  assert.deepEqual(Array.from({ length: 20 }, (_, at) => at + 1).filter(endsSeries), [2, 5, 9, 14, 20]);
-});
-
 test("calls for the same keys in another order do not block each other, and leave nothing behind", async () => {
   const queues = new KeyQueues();
   const ran = [];
@@ -35,24 +30,16 @@ test("calls for the same keys in another order do not block each other, and leav
   assert.deepEqual([ran, queues.size], [["m:a", "n:a", "m:a,b", "m:b,a", "m:b"], 0]);
 });
 
-test("conflicts that last for the timeout end as not applied, also if the servers have no turns", async (context) => {
-  const { map, sent } = await start(context, { Txn: { revision: "5", results: [{}] } });
+test("conflicts that last for the timeout end as not applied", async (context) => {
+  let revision = 5;
+  const found = () => ({ results: [{ entry: { key: "YQ==", value: "MQ==", revision: `${++revision}` } }] });
+  const { map } = await start(context, { Txn: found, Take: found });
   const error = { name: "NotApplied", isFinal: false, message: /other writers kept changing "a" in the map "stock"/ };
   await Promise.all([
     assert.rejects(map.transact(["a"], (values) => values.set("a", 2), { timeoutMs: 2000 }), error),
     assert.rejects(map.update("b", increment, { timeoutMs: 2000 }), { ...error, message: /other writers kept changing "b"/ }),
   ]);
-  assert.equal(sent("Hold").length, 2);
 });
-
-for (const refusal of [["INVALID", "conditions.expected"], ["UNSUPPORTED"]]) {
-  test(`a server that refuses conditions on the expiry as ${refusal[0]} gets none`, async (context) => {
-    const Txn = ({ conditions }) => (conditions.length > 1 ? new Refusal(...refusal) : { revision: "6", succeeded: true });
-    const { map, sent } = await start(context, { Txn });
-    assert.equal(await map.update("a", increment), 2);
-    assert.deepEqual(sent("Txn").map(({ conditions }) => conditions.length), [2, 1]);
-  });
-}
 
 test("calls that wait while no write is answered fail together, not one timeout after the other", async (context) => {
   const { map } = await start(context, { Txn: undefined });
@@ -66,7 +53,7 @@ test("each update of a batch keeps its own timeout and signal, and they include 
   const abort = new AbortController();
   const [brief, patient] = [map.update("a", increment, { timeoutMs: 2000 }), map.update("a", increment, { signal: abort.signal })];
   await assert.rejects(brief, { name: "OutcomeUnknown" });
-  const never = () => assert.fail("it has not had its turn");
+  const never = () => assert.fail("it must wait for the others");
   await assert.rejects(map.update("a", never, { timeoutMs: 50 }), { name: "NotApplied", message: /"a" in the map "stock" did not finish within 50 ms/ });
   abort.abort();
   await assert.rejects(patient, { name: "OutcomeUnknown", cause: abort.signal.reason });
@@ -95,11 +82,11 @@ test("a write that was held back for a turn is sent again with a new sequence", 
 });
 
 test("a transaction takes a turn after two conflicts, and ends it if it does not commit", async (context) => {
-  const holds = [new Refusal("DEADLINE"), { revision: "5", results: [{}], turn: "9" }];
-  const { client, map, sent } = await start(context, { Commit: { revision: "5" }, Hold: () => holds.shift() });
+  const turns = [new Refusal("DEADLINE"), { revision: "5", results: [{}], turn: "9" }];
+  const { client, map, sent } = await start(context, { Commit: { revision: "5" }, Take: () => turns.shift() });
   const own = new Error("it is gone");
   await assert.rejects(client.transact(async (tx) => tx.set(map, "a", 1 + (await tx.get(map, "a") ?? await Promise.reject(own)))), own);
-  assert.deepEqual([sent("Commit").length, sent("Commit").at(-1)], [3, { turn: "9" }]);
+  assert.deepEqual([sent("Commit").filter(({ maps }) => maps).length, sent("Commit").at(-1)], [2, { turn: "9" }]);
 });
 
 test("a function that outlasts its timeout neither reads nor commits", async (context) => {

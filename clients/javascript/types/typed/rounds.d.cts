@@ -1,5 +1,4 @@
 export { CONFLICTS_BEFORE_TURN };
-export { endsSeries };
 export { Rounds };
 import { Draft } from "./draft.cjs";
 /** After this many conflicts, a call asks the leader for a turn. */
@@ -8,12 +7,6 @@ export type Options = import("./store.cjs").RequestOptions & {
     timeoutMs: number;
 };
 /** @typedef {import("./store.cjs").RequestOptions & { timeoutMs: number }} Options */
-/**
- * Whether a call pauses after this many conflicts, if the servers have no turns. It makes 2 attempts in a row, then 3, then 4. An attempt
- * that follows a conflict at once needs no read, so it beats new calls, and a longer series beats shorter ones.
- * @param {number} conflicts
- */
-declare function endsSeries(conflicts: number): boolean;
 declare class Rounds {
     #private;
     /** These two count from the last write. */

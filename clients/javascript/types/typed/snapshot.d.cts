@@ -15,10 +15,6 @@ export type Reader = {
     read: (places: Place[], spans: Span[]) => Promise<import("./store.cjs").Read>;
     scan: (query: Query, limit: number) => Promise<import("./listing.cjs").Page>;
     checkFits: (places: Place[]) => Promise<void>;
-    /**
-     * Whether the servers are known to have conditions on ranges.
-     */
-    hasRanges: () => boolean;
 };
 /** The limit of a request. */
 declare const RANGES_MAX = 1000;

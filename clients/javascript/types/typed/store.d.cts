@@ -1,6 +1,4 @@
-export { isUnsupported };
 export { needsLimit };
-export { needsUpgrade };
 export { ranOutOfTime };
 export { Store };
 export { timedOut };
@@ -27,7 +25,6 @@ export type Requests = {
     inMap: (name: string) => Requests;
     atOnce: Requests;
     shared: Requests;
-    home: import("../home.cjs").Home;
     map: string;
     timeoutMs: number;
     keyQueues: import("./key-queues.cjs").KeyQueues;
@@ -53,8 +50,6 @@ declare class Store {
     /** @param {Requests} calls */
     constructor(calls: Requests);
     get hasTurn(): boolean;
-    /** Whether the servers are known to have conditions on ranges. */
-    get hasRanges(): boolean;
     /** @param {Place[]} places @param {RequestOptions} options @returns {Promise<Read>} */
     read(places: Place[], options: RequestOptions): Promise<Read>;
     /** @param {Place[]} places @param {Span[]} spans @param {RequestOptions} options @returns {Promise<Read>} */
@@ -67,6 +62,7 @@ declare class Store {
      * @param {Place[]} written what the commit will probably write, so that the turn waits for others that read it
      * @param {Span[]} spans the ranges that will be read
      * @param {RequestOptions} options
+     * @returns {Promise<Read>}
      */
     takeTurn(read: Place[], written: Place[], spans: Span[], options: RequestOptions): Promise<Read>;
     /**
@@ -79,7 +75,7 @@ declare class Store {
     /** Rejects if one request cannot name these keys. It sends conditions alone, which change nothing. @param {Place[]} places of one map @param {RequestOptions} options */
     checkFits(places: Place[], options: RequestOptions): Promise<void>;
     /**
-     * Like `commit`, for one map and without a turn, which all releases of the server offer. After a conflict, it returns the new entries.
+     * Like `commit`, for one map and without a turn. It can share a message with other calls, and after a conflict it returns the new entries.
      * @param {import("./draft.cjs").Draft[]} drafts
      * @param {RequestOptions} options
      * @returns {Promise<{ succeeded: boolean, entries: (Entry | undefined)[] }>}
@@ -95,9 +91,5 @@ declare class Store {
 declare function timedOut(reason: string): NotApplied;
 /** Whether a request ran out of time without a sign of a failed server. After conflicts, those are the cause. @param {unknown} error */
 declare const ranOutOfTime: (error: unknown) => boolean;
-/** @param {unknown} error @returns {error is NotApplied} */
-declare const isUnsupported: (error: unknown) => error is NotApplied;
-/** The error of a call that the servers do not know yet. @param {NotApplied} error @param {string} what such as "ttlMs needs" */
-declare const needsUpgrade: (error: NotApplied, what: string) => NotApplied;
 /** The error of a transaction that deletes a range, and does not fit into one request. @param {NotApplied} error */
 declare function needsLimit(error: NotApplied): NotApplied;
