@@ -118,7 +118,7 @@ class Ranges {
     try {
       // Until the proxy is known, half of the call's time is left for the fallback.
       const timeoutMs = Math.min(call.attempts.attemptTimeoutMs(now), connection.isDuplex ? Infinity : call.attempts.timeoutMs / 2);
-      return await open(connection, "Ranges/Read", { scan, pageBytes: FIRST_PAGE_BYTES }, timeoutMs, call.limit);
+      return await open(connection, "Ranges/Read", scan, timeoutMs, call.limit);
     } catch (error) {
       if (!(error instanceof Failed)) throw error;
       const { code, next } = error.facts;
@@ -172,9 +172,10 @@ class Ranges {
 async function open(connection, method, message, timeoutMs, outer) {
   const limit = new Limit(timeoutMs, "elsewhere", outer);
   const isPaced = method === "Ranges/Read";
+  const text = connection.home.encode(message);
   let stream;
   try {
-    stream = connection.stream(method, connection.home.encode(message), isPaced, timeoutMs);
+    stream = connection.stream(method, isPaced ? `{"scan":${text},"pageBytes":${FIRST_PAGE_BYTES}}` : text, isPaced, timeoutMs);
     return { stream, first: await stream.next(limit, () => limit.restart()), isPaced };
   } catch (error) {
     stream?.close();
