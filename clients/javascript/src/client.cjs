@@ -20,7 +20,7 @@ const { run, runWhenTrue } = require("./transaction.cjs");
 const { Coding } = require("./typed/coding.cjs");
 const { TypedMap } = require("./typed/map.cjs");
 const { refuseNested } = require("./typed/draft.cjs");
-const { transactMaps } = require("./typed/transactions.cjs");
+const { transactMaps } = require("./typed/tx.cjs");
 const { Watch } = require("./watch.cjs");
 const { Watching } = require("./watching.cjs");
 
@@ -281,9 +281,9 @@ class Client {
     requireOptions("typed(name, options)", arguments, 1, ["keys", "parse", "codec"]);
     const calls = this.#calls.inMap(name);
     const client = new Client(/** @type {any} */ (calls), this.#defaults);
-    /** @type {import("./typed/updates.cjs").Source["transact"]} */
+    /** @type {import("./typed/map.cjs").Source["transact"]} */
     const transact = (...given) => transactMaps(calls, "transact(function, options)", given);
-    return new TypedMap({ client, calls, name, timeoutMs: this.#defaults.timeoutMs, transact }, new Coding(name, options));
+    return new TypedMap({ client, calls, name, transact }, new Coding(name, options));
   }
 
   /**

@@ -15,7 +15,7 @@ const { dataJson, number } = require("./json.cjs");
 const { outsideTransaction, refuseInTransactions } = require("./outside.cjs");
 const { run, runWhenTrue } = require("./transaction.cjs");
 const { placeOf, refuseNested } = require("./typed/draft.cjs");
-const { transactMaps } = require("./typed/transactions.cjs");
+const { transactMaps } = require("./typed/tx.cjs");
 const { Limit } = require("./waiting.cjs");
 
 /** @typedef {import("./client.cjs").CallOptions} CallOptions */

@@ -72,6 +72,8 @@ test("equal tuples, UUIDs and bytes are the same key", async () => {
     assert.deepEqual([await map.entries(), await map.ttlMs(same) < Infinity], [[[key, 6]], true]);
     assert.deepEqual(await map.transact([same], (found) => [found.has(key), found.delete(key), ...found]), [true, true]);
     assert.equal(await map.size(), 0);
+    assert.deepEqual(await map.transact([key], (found) => [found.getOrInsert(same, 1), found.getOrInsertComputed(key, () => 2)]), [1, 1]);
+    assert.deepEqual([await map.get(key), await map.delete(key)], [1, true]);
   }
   assert.deepEqual(await client.typed("equal", { keys: "bytes" }).getMany([Buffer.of(), Buffer.of(1)]), [undefined, undefined]);
   const map = client.typed("equal", { keys: ["string", "number"] });

@@ -1,4 +1,4 @@
-// One run of the function of `client.transact`: orders its steps, and decides whether its result counts.
+// One run of the function of a transaction: orders its steps, and decides whether its result counts.
 
 "use strict";
 
@@ -11,6 +11,7 @@ const USED_LATE = "tx was used after the function of the transaction had returne
 
 /** @typedef {import("./draft.cjs").Place} Place */
 /** @typedef {import("./slot.cjs").Typed} Typed */
+/** @typedef {{ place: Place, typed: Typed }} Located */
 /**
  * What a step has that runs alone.
  * @typedef {object} State
@@ -68,11 +69,31 @@ class Attempt {
     await nextTurn();
     if (this.#doom) throw this.#doom.error;
     this.#state = "finished";
-    const slots = [...this.#slots.values()];
-    for (const slot of slots) slot.finish();
-    const drafts = this.namedSlots.map(({ draft }) => draft).filter(({ place, exists }) => place.key || exists);
-    checkNothingIsLost(slots.flatMap(({ removed }) => removed), slots.flatMap(({ inserted }) => inserted));
-    return { result, drafts };
+    for (const slot of this.#slots.values()) slot.finish();
+    return { result, drafts: this.#drafts() };
+  }
+
+  /**
+   * Like `run`, for a synchronous function whose keys are read already. The function itself has to finish their slots.
+   * @template R
+   * @param {Located[]} keys
+   * @param {(slots: Slot[]) => R} change
+   */
+  runNamed(keys, change) {
+    const slots = keys.map(({ place, typed }) => {
+      const slot = this.#slot(place, typed);
+      slot.isKnown = slot.wasRead = true;
+      slot.read(this.#snapshot.use(place));
+      return slot;
+    });
+    const result = change(slots);
+    return { result, drafts: this.#drafts() };
+  }
+
+  /** What the commit checks and writes. Throws if that would lose unknown fields. */
+  #drafts() {
+    checkNothingIsLost([...this.#slots.values()]);
+    return this.namedSlots.map(({ draft }) => draft).filter(({ place, exists }) => place.key || exists);
   }
 
   /** Dooms the attempt, and returns the first reason for that. @param {unknown} error */
@@ -98,7 +119,7 @@ class Attempt {
     else this.#write(place, typed, step);
   }
 
-  /** Returns whether the source exists. @param {{ place: Place, typed: Typed }} source @param {{ place: Place, typed: Typed }} target */
+  /** Returns whether the source exists. @param {Located} source @param {Located} target */
   move(source, target) {
     /** @param {Slot} slot */
     const move = (slot) => {

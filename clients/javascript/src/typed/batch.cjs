@@ -54,7 +54,7 @@ class Batch {
   /** @param {import("./store.cjs").Requests} calls @param {import("./draft.cjs").Place} place */
   constructor(calls, place) {
     this.#calls = calls;
-    this.#rounds = new Rounds(calls, [place]);
+    this.#rounds = new Rounds(calls, place);
   }
 
   /** @param {import("./caller.cjs").Update} update */
@@ -90,8 +90,7 @@ class Batch {
     const deadline = callers.reduce((latest, caller) => Math.max(latest, caller.deadline), 0);
     this.#hasLateCallers = false;
     try {
-      const [draft] = await this.#send(callers[0], deadline - this.#now(), (options) => this.#rounds.read(options));
-      return draft;
+      return await this.#send(callers[0], deadline - this.#now(), (options) => this.#rounds.read(options));
     } catch (error) {
       if (!(error instanceof RaftmapError) || error.isFinal) throw error;
       const isBusy = this.#rounds.conflicts > 0 && ranOutOfTime(error);
@@ -133,7 +132,7 @@ class Batch {
     for (const caller of written) caller.waitUntil(now + caller.update.options.timeoutMs);
     const timeoutMs = Math.max(...ran.map(({ update }) => update.options.timeoutMs));
     try {
-      const succeeded = await this.#send(ran[0], timeoutMs, (options) => this.#rounds.write([draft], options, this.#hasLateCallers));
+      const succeeded = await this.#send(ran[0], timeoutMs, (options) => this.#rounds.write(draft, options, this.#hasLateCallers));
       if (!succeeded) return this.#prepareRetry(ran);
       for (const caller of ran) if (caller.outcome) this.#end(caller, caller.outcome);
       this.#sizeMax = Math.min(2 * this.#sizeMax, CALLERS_MAX);
@@ -199,7 +198,7 @@ class Batch {
 
   /** @param {Caller} caller */
   #tooBusy({ update }) {
-    return this.#rounds.gaveUp(update.describe, update.options.timeoutMs);
+    return this.#rounds.gaveUp(update.describe(), update.options.timeoutMs);
   }
 }
 

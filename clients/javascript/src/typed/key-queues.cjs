@@ -6,7 +6,6 @@
 "use strict";
 
 const { Failed } = require("../attempts.cjs");
-const { RaftmapError } = require("../errors.cjs");
 const { List } = require("../list.cjs");
 const { Patience } = require("../patience.cjs");
 const { Limit, stopOnAbort } = require("../waiting.cjs");
@@ -18,7 +17,7 @@ const { Limit, stopOnAbort } = require("../waiting.cjs");
 /** @param {Use} one @param {Use} other */
 const collide = (one, other) => (one.reads && other.writes) || (one.writes && other.reads);
 
-/** The use of a key by an update. @param {Place} place @returns {Use} */
+/** The use of a key by an update, or by a map's `transact`. @param {Place} place @returns {Use} */
 const rewriting = (place) => ({ place, reads: true, writes: true });
 
 /** The calls for one key. */
@@ -144,29 +143,18 @@ class KeyQueues {
     });
   }
 
-  /**
-   * Runs an action that reads and writes keys, once the earlier calls for them have ended. It waits as long as the servers answer those.
-   * @template T
-   * @param {Place[]} places each once
-   * @param {{ timeoutMs: number, signal?: AbortSignal }} options
-   * @param {(leftMs: number) => Promise<T>} action `leftMs`: the timeout, less the time that it has waited while no server answered
-   */
-  async run(places, { timeoutMs, signal }, action) {
-    const ticket = this.join(places.map(rewriting));
-    try {
-      return await this.#act(action, ticket.isAdmitted ? timeoutMs : await this.#wait(ticket, timeoutMs, signal));
-    } finally {
-      ticket.leave();
-    }
-  }
-
   /** A server has answered a transaction, so the calls that wait keep waiting. */
   answered() {
     this.#patience.answered();
   }
 
-  /** @param {Ticket} ticket @param {number} timeoutMs @param {AbortSignal | undefined} signal */
-  async #wait(ticket, timeoutMs, signal) {
+  /**
+   * Waits until a ticket is admitted, for as long as the servers answer the earlier calls. Returns the timeout, less the time that has
+   * passed without an answer.
+   * @param {Ticket} ticket
+   * @param {{ timeoutMs: number, signal?: AbortSignal }} options
+   */
+  async wait(ticket, { timeoutMs, signal }) {
     const limit = new Limit(Infinity, "stop");
     const ignoreSignal = signal && stopOnAbort(limit, signal);
     try {
@@ -178,18 +166,6 @@ class KeyQueues {
       throw /** @type {Failed} */ (error).toError();
     } finally {
       ignoreSignal?.();
-    }
-  }
-
-  /** @template T @param {(leftMs: number) => Promise<T>} action @param {number} leftMs */
-  async #act(action, leftMs) {
-    try {
-      const result = await action(leftMs);
-      this.answered();
-      return result;
-    } catch (error) {
-      if (!(error instanceof RaftmapError) || error.isFinal) this.answered();
-      throw error;
     }
   }
 }

@@ -9,9 +9,8 @@ const { refuseInTransactions } = require("../outside.cjs");
 const { Scan } = require("../scan.cjs");
 const { Batch } = require("./batch.cjs");
 const { placeOf, refuseNested, runFunction } = require("./draft.cjs");
-const { withEqualKeys } = require("./equal-keys.cjs");
 const { TypedMirror } = require("./mirror.cjs");
-const { transact } = require("./updates.cjs");
+const { transactNamed } = require("./named-keys.cjs");
 const { TypedWatch } = require("./watch.cjs");
 
 /** @typedef {import("../client.cjs").CallOptions} CallOptions */
@@ -21,6 +20,14 @@ const { TypedWatch } = require("./watch.cjs");
 /** @template K @typedef {import("./coding.cjs").KeyRange<K>} KeyRange */
 /** @template K @typedef {KeyRange<K> & RangeOptions} LoopOptions */
 /** A result that is no promise. @template R @typedef {R extends PromiseLike<unknown> ? never : R} Synchronous */
+/**
+ * The map behind a typed map.
+ * @typedef {object} Source
+ * @property {import("../client.cjs").Client} client
+ * @property {import("./store.cjs").Requests} calls Those of the client.
+ * @property {string} name
+ * @property {(change: (tx: import("./tx.cjs").Transaction) => unknown, options?: CallOptions) => Promise<any>} transact
+ */
 
 const SET_OPTIONS = ["ttlMs", ...CALL_OPTIONS];
 const RANGE_OPTIONS = ["limit", "reverse", "resume", ...READ_OPTIONS];
@@ -68,7 +75,7 @@ class TypedMap {
     });
   }
 
-  /** @param {import("./updates.cjs").Source} source @param {import("./coding.cjs").Coding<K, V>} coding */
+  /** @param {Source} source @param {import("./coding.cjs").Coding<K, V>} coding */
   constructor(source, coding) {
     this.#source = source;
     this.#client = source.client;
@@ -305,11 +312,11 @@ class TypedMap {
   async #update(given, key, change, options) {
     requireOptions("update(key, function, options)", given, 2, SET_OPTIONS);
     requireFunction(change, "update(key, function, options)");
-    const { calls, name, timeoutMs } = this.#source;
+    const { calls, name } = this.#source;
     const coding = this.#coding;
     return await Batch.update(placeOf(name, coding.encodeKey(key)), {
       calls,
-      options: { ...options, timeoutMs: options?.timeoutMs ?? timeoutMs },
+      options: { ...options, timeoutMs: options?.timeoutMs ?? calls.timeoutMs },
       describe: () => coding.describe([key]),
       apply(stored) {
         const opened = stored && coding.open(key, stored);
@@ -343,8 +350,7 @@ class TypedMap {
     requireOptions(call, given, 2, SET_OPTIONS);
     requireFunction(change, call);
     requireArray(keys, call, "keys");
-    const [named, run] = this.#coding.hasPlainKeys ? [Array.from(keys), change] : withEqualKeys(this.#coding, Array.from(keys), change);
-    return await transact(this.#source, this.#coding, named, run, options ?? {});
+    return await transactNamed(this.#source, this.#coding, keys, change, options ?? {});
   }
 
   /**

@@ -7,12 +7,11 @@ const { hasNamesOf } = require("./json-tree.cjs");
 
 /** @typedef {import("./slot.cjs").Typed & { bytes: import("../data.cjs").Bytes }} Stored */
 
-/**
- * @param {Stored[]} removed what was read and deleted, and whose objects were set nowhere
- * @param {Stored[]} inserted new objects at new keys
- */
-function checkNothingIsLost(removed, inserted) {
-  for (const { coding, key, bytes } of inserted.length > 0 ? removed : []) {
+/** @param {import("./slot.cjs").Slot[]} slots all keys of an attempt */
+function checkNothingIsLost(slots) {
+  const inserted = slots.flatMap((slot) => slot.inserted);
+  if (inserted.length === 0) return;
+  for (const { coding, key, bytes } of slots.flatMap((slot) => slot.removed)) {
     const opened = unlessFailing(() => coding.open(key, bytes));
     const unknown = opened && coding.unknownField(opened);
     const copy = unknown && inserted.find((each) => each.coding.isLike(coding) || hasNamesOf(each.bytes, opened.before));

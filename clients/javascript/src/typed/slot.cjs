@@ -69,7 +69,7 @@ class Slot {
     return this.#removed.flatMap(({ content: { returnedAs, wasCarried }, bytes }) => (returnedAs && !wasCarried ? [{ ...returnedAs, bytes }] : []));
   }
 
-  /** @returns {import("./moves.cjs").Stored[]} */
+  /** The value of a new key, unless it was read from another one. @returns {import("./moves.cjs").Stored[]} */
   get inserted() {
     const [{ newAs }, { bytes }] = [this.#content, this.draft];
     return newAs && bytes ? [{ ...newAs, bytes }] : [];

@@ -69,6 +69,11 @@ class Snapshot {
    */
   async get(place) {
     if (!this.#known.has(place.name)) await this.#request(place);
+    return this.use(place);
+  }
+
+  /** The entry of a key that is read already. Later reads have to fit it. @param {Place} place */
+  use(place) {
     const known = /** @type {Known} */ (this.#known.get(place.name));
     known.isUsed = true;
     return known.entry;

@@ -7,6 +7,8 @@ const { wasHeld } = require("../attempts.cjs");
 const { Entry, entryIn } = require("../data.cjs");
 const { NotApplied } = require("../errors.cjs");
 
+/** After this many conflicts, a call asks the leader for a turn. */
+const CONFLICTS_BEFORE_TURN = 2;
 const RELEASE_TIMEOUT_MS = 1000;
 const SCAN_LIMIT_MAX = 2 ** 32 - 1;
 
@@ -90,13 +92,13 @@ class Store {
     this.#calls = calls.inMap("");
   }
 
-  get hasTurn() {
+  get #hasTurn() {
     return this.#turn !== undefined;
   }
 
   /** The writes that wait for this turn may take up all the room for calls. */
   get #requests() {
-    return this.hasTurn ? this.#calls.atOnce : this.#calls;
+    return this.#hasTurn ? this.#calls.atOnce : this.#calls;
   }
 
   /** @param {Place[]} places @param {RequestOptions} options @returns {Promise<Read>} */
@@ -181,15 +183,16 @@ class Store {
   }
 
   /**
-   * Like `commit`, for one map and without a turn. It can share a message with other calls, and after a conflict it returns the new entries.
+   * Like `commit`, for keys of one map. Outside a turn, it shares a message with other calls, and returns the new entries after a conflict.
    * @param {import("./draft.cjs").Draft[]} drafts
    * @param {RequestOptions} options
-   * @returns {Promise<{ succeeded: boolean, entries: (Entry | undefined)[] }>}
+   * @returns {Promise<{ succeeded: boolean, found?: Read }>}
    */
   async commitInMap(drafts, options) {
+    if (this.#hasTurn) return { succeeded: await this.commit(drafts, [], options) };
     const message = { ...changesOf(drafts)[0], otherwise: drafts.map(({ place }) => ({ get: place.key })) };
-    const { succeeded = false, results } = await this.#calls.write("Map/Txn", message, options);
-    return { succeeded, entries: succeeded ? [] : results.map(entryIn) };
+    const { succeeded = false, revision = 0, results } = await this.#calls.write("Map/Txn", message, options);
+    return { succeeded, found: succeeded ? undefined : { revision: BigInt(revision), entries: results.map(entryIn) } };
   }
 
   /** Ends a turn that no commit has ended. If that fails, the server ends it within seconds. */
@@ -220,6 +223,7 @@ function needsLimit(error) {
   return new NotApplied({ ...error, reason: `the range is too large for one atomic step, so nothing was deleted: ${advice}`, cause: error });
 }
 
+exports.CONFLICTS_BEFORE_TURN = CONFLICTS_BEFORE_TURN;
 exports.needsLimit = needsLimit;
 exports.ranOutOfTime = ranOutOfTime;
 exports.Store = Store;

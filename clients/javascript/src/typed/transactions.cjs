@@ -1,7 +1,10 @@
-// Runs the function of `client.transact` or `lock.transact`: makes attempts until one commits.
+// Runs a transaction: makes attempts until one commits.
 //
-// The first attempt waits for nobody. After a conflict, the call queues behind those calls of the client that collide with it. After a
-// second one, it also takes a turn at the leader for its keys and ranges, so that it cannot starve.
+// A commit succeeds only if all that its attempt has read is unchanged. Queues and turns only make conflicts rare.
+//
+// For example, a function reads a and writes b. Attempt 1 waits for nobody, and another client changes a. Before attempt 2, the call queues
+// behind the calls of its own client that write a or read b. If that attempt conflicts too, attempt 3 takes a turn at the leader, so that
+// the call cannot starve. A map's `transact` knows its keys, so it queues for them before attempt 1.
 //
 // An attempt also queues, instead of committing, if it would change a key that a queued call reads. Reading is no reason for that: calls
 // that all read one key would keep each other in its queue forever.
@@ -9,26 +12,25 @@
 "use strict";
 
 const { performance } = require("node:perf_hooks");
-const { requireFunction, requireOptions } = require("../arguments.cjs");
 const { Failed, TIMEOUT_MAX } = require("../attempts.cjs");
-const { CALL_OPTIONS } = require("../data.cjs");
-const { NotApplied } = require("../errors.cjs");
+const { NotApplied, RaftmapError } = require("../errors.cjs");
 const { AsyncFunction } = require("../outside.cjs");
 const { Limit } = require("../waiting.cjs");
 const { Attempt } = require("./attempt.cjs");
 const { GRACE_MS } = require("./caller.cjs");
+const { rewriting } = require("./key-queues.cjs");
 const { nameOf } = require("./listing.cjs");
 const { Revisions } = require("./revisions.cjs");
-const { CONFLICTS_BEFORE_TURN } = require("./rounds.cjs");
 const { Conflict, RANGES_MAX, Snapshot } = require("./snapshot.cjs");
-const { Store, needsLimit, ranOutOfTime, timedOut } = require("./store.cjs");
-const { Transaction } = require("./tx.cjs");
+const { CONFLICTS_BEFORE_TURN, Store, needsLimit, ranOutOfTime, timedOut } = require("./store.cjs");
 
 const KEYS_NAMED_MAX = 5;
 
 /** @typedef {import("./draft.cjs").Place} Place */
 /** @typedef {import("../client.cjs").CallOptions & { timeoutMs: number }} Options */
 /** @typedef {import("./listing.cjs").Span} Span */
+/** @typedef {import("./draft.cjs").Draft} Draft */
+/** Runs the function once. @template R @typedef {(attempt: Attempt) => { result: R, drafts: Draft[] } | Promise<{ result: R, drafts: Draft[] }>} Body */
 /**
  * The lock under which a call runs.
  * @typedef {object} Fence
@@ -64,10 +66,57 @@ class Call {
   #current;
   /** @type {Snapshot | undefined} */
   #snapshot;
+  /** Whether all keys are of one map, and were named in advance. */
+  #isNamed = false;
+  /** What the last conflict of such a call has returned for them. @type {import("./store.cjs").Read | undefined} */
+  #found;
 
-  /** @param {import("./store.cjs").Requests} calls @param {Options} options @param {Fence} [fence] */
-  constructor(calls, options, fence) {
-    const timeoutMs = Math.min(options.timeoutMs, TIMEOUT_MAX);
+  /**
+   * Runs a function that reads its keys as it goes.
+   * @template R
+   * @param {import("./store.cjs").Requests} calls
+   * @param {Options} options
+   * @param {Fence | undefined} fence
+   * @param {(attempt: Attempt) => R} change
+   */
+  static run(calls, options, fence, change) {
+    const call = new Call(calls, options, options.timeoutMs, fence);
+    return call.#run(async (attempt) => {
+      const running = new AsyncFunction();
+      try {
+        return await call.#wait(attempt.run(() => running.run(calls.keyQueues, () => change(attempt))));
+      } finally {
+        running.end();
+      }
+    });
+  }
+
+  /**
+   * Runs a synchronous function on keys of one map, once the earlier calls of the client for these keys have ended.
+   * @template R
+   * @param {import("./store.cjs").Requests} calls
+   * @param {Options} options
+   * @param {import("./attempt.cjs").Located[]} keys each once
+   * @param {(slots: import("./slot.cjs").Slot[]) => R} change
+   */
+  static async runNamed(calls, options, keys, change) {
+    const { keyQueues } = calls;
+    const uses = keys.map(({ place, typed: { coding, key } }) => Object.assign(rewriting(place), { describe: () => coding.describe([key]) }));
+    const ticket = keyQueues.join(uses);
+    try {
+      const call = new Call(calls, options, ticket.isAdmitted ? options.timeoutMs : await keyQueues.wait(ticket, options));
+      call.#isNamed = true;
+      call.#ticket = ticket;
+      for (const use of uses) call.#keys.set(use.place.name, use);
+      return await call.#run((attempt) => attempt.runNamed(keys, change));
+    } finally {
+      ticket.leave();
+    }
+  }
+
+  /** @param {import("./store.cjs").Requests} calls @param {Options} options @param {number} leftMs of the timeout @param {Fence} [fence] */
+  constructor(calls, options, leftMs, fence) {
+    const timeoutMs = Math.min(leftMs, TIMEOUT_MAX);
     this.#calls = calls;
     this.#options = options;
     this.#fence = fence;
@@ -76,12 +125,12 @@ class Call {
     this.#limit = new Limit(timeoutMs + GRACE_MS, "stop", fence?.tenure);
   }
 
-  /** @template R @param {(tx: Transaction) => R} change */
-  async run(change) {
+  /** @template R @param {Body<R>} body */
+  async #run(body) {
     const leave = this.#calls.enter(this.#limit, this.#options);
     try {
       for (;;) {
-        const committed = await this.#attempt(change);
+        const committed = await this.#attempt(body);
         if (committed) return committed.result;
         if (performance.now() >= this.#deadline) throw this.#timedOut();
         if (!this.#hasYielded) await this.#checkLock();
@@ -94,43 +143,58 @@ class Call {
     }
   }
 
-  /** Nothing if the function has to run again. @template R @param {(tx: Transaction) => R} change */
-  async #attempt(change) {
+  /** Nothing if the function has to run again. @template R @param {Body<R>} body */
+  async #attempt(body) {
     const { keyQueues } = this.#calls;
     const snapshot = this.#snapshot = new Snapshot({
-      read: (places, spans) => this.#read(places, spans),
-      scan: (query, limit) => this.#request(() => this.#store.scan(query, limit, this.#readOptions)),
-      checkFits: (places) => this.#request(() => this.#store.checkFits(places, this.#readOptions)),
+      read: (places, spans) => this.#forFunction(this.#read(places, spans)),
+      scan: (query, limit) => this.#forFunction(this.#request(() => this.#store.scan(query, limit, this.#readOptions))),
+      checkFits: (places) => this.#forFunction(this.#request(() => this.#store.checkFits(places, this.#readOptions))),
     });
-    const running = new AsyncFunction();
     const attempt = this.#current = new Attempt(snapshot);
     this.#hasYielded = false;
     try {
       await this.#readAhead(snapshot);
       this.#check();
-      const { result, drafts } = await this.#wait(attempt.run(() => running.run(keyQueues, () => change(new Transaction(attempt, keyQueues)))));
+      const { result, drafts } = await body(attempt);
       this.#check();
-      const written = drafts.filter((draft) => draft.isChanged);
-      if (written.length === 0) {
-        await this.#checkLock();
-        return { result };
+      this.#hasYielded = keyQueues.mustYield(this.#ticket, drafts.filter(isReplaced).map(({ place }) => place));
+      if (!this.#hasYielded) {
+        const succeeded = await this.#commit(drafts, snapshot);
+        keyQueues.answered();
+        if (succeeded) return { result };
+        this.#conflicts += 1;
       }
-      const replaced = written.filter(({ addition }) => addition === undefined).map(({ place }) => place);
-      this.#hasYielded = keyQueues.mustYield(this.#ticket, replaced);
-      if (this.#hasYielded) return undefined;
-      const changes = [...drafts, ...this.#lockCondition];
-      if (await this.#request(() => this.#store.commit(changes, snapshot.ranges, this.#options))) return { result };
-      throw new Conflict();
     } catch (error) {
       attempt.fail(error);
+      if (!(error instanceof RaftmapError) || error.isFinal) keyQueues.answered();
       if (!(error instanceof Conflict)) throw error;
       this.#conflicts += 1;
-      return undefined;
     } finally {
-      running.end();
-      this.#remember(attempt, snapshot);
       await this.#store.release();
     }
+    this.#remember(attempt, snapshot);
+    return undefined;
+  }
+
+  /** Writes the changes unless there is a conflict, and returns whether it did. @param {Draft[]} drafts @param {Snapshot} snapshot */
+  async #commit(drafts, { ranges }) {
+    if (!drafts.some((draft) => draft.isChanged)) {
+      await this.#checkLock();
+      return true;
+    }
+    if (!this.#isNamed) return await this.#request(() => this.#store.commit([...drafts, ...this.#lockCondition], ranges, this.#options));
+    const { succeeded, found } = await this.#request(() => this.#store.commitInMap(drafts, this.#options));
+    this.#found = found;
+    if (found) this.#revisions.note(drafts.map(({ place }) => place), found.entries);
+    return succeeded;
+  }
+
+  /** A function that still reads makes progress, so the calls behind it keep waiting. @template T @param {Promise<T>} read */
+  async #forFunction(read) {
+    const response = await read;
+    this.#calls.keyQueues.answered();
+    return response;
   }
 
   /** Notes what an attempt has used, for the next ones. @param {Attempt} attempt @param {Snapshot} snapshot */
@@ -154,14 +218,14 @@ class Call {
     return found;
   }
 
-  /** Reads the keys of the earlier attempts with one request. @param {Snapshot} snapshot */
+  /** Reads the named keys, or those of the earlier attempts, with one request. @param {Snapshot} snapshot */
   async #readAhead(snapshot) {
     // A turn holds back the renewals of its keys, but not those in its ranges.
     const keys = [...this.#keys.values()].filter(({ place }) => place.name !== this.#fence?.place.name);
     const spans = [...this.#spans.values()].slice(-RANGES_MAX);
     const read = keys.filter(({ reads }) => reads).map(({ place }) => place);
     if (this.#conflicts < CONFLICTS_BEFORE_TURN || read.length + spans.length === 0) {
-      if (read.length > 0) snapshot.adopt(read, await this.#read(read, []));
+      if (read.length > 0) snapshot.adopt(read, this.#found ?? await this.#read(read, []));
       return;
     }
     const added = this.#added.filter(({ name }) => !this.#keys.get(name)?.writes);
@@ -206,6 +270,11 @@ class Call {
     return result;
   }
 
+  /** Whether other calls may be the reason if the time runs out. */
+  get #isContended() {
+    return this.#conflicts > 0 || (this.#ticket !== undefined && !this.#isNamed);
+  }
+
   get #usesRanges() {
     return this.#spans.size > 0 || Boolean(this.#snapshot?.asked.length);
   }
@@ -218,12 +287,10 @@ class Call {
   async #request(send) {
     this.#check();
     try {
-      const response = await send();
-      this.#calls.keyQueues.answered();
-      return response;
+      return await send();
     } catch (error) {
       if (this.#snapshot?.deletesRange && error instanceof NotApplied && exceedsRequest(error)) throw needsLimit(error);
-      throw (this.#ticket || this.#conflicts > 0) && ranOutOfTime(error) ? this.#timedOut() : error;
+      throw this.#isContended && ranOutOfTime(error) ? this.#timedOut() : error;
     }
   }
 
@@ -251,7 +318,7 @@ class Call {
   #timedOut() {
     const slots = this.#current?.namedSlots ?? [];
     const late = `did not finish within ${this.#options.timeoutMs} ms, after ${this.#conflicts} conflicts`;
-    if (this.#conflicts === 0 && !this.#ticket) return timedOut(`the transaction${slots.length > 0 ? ` of ${listOf(slots)}` : ""} ${late}`);
+    if (!this.#isContended) return timedOut(`the transaction${slots.length > 0 ? ` of ${listOf(slots)}` : ""} ${late}`);
     const keys = [...this.#keys.values(), ...slots.map(({ draft: { place }, describe }) => ({ place, describe }))];
     const changed = keys.filter(({ place }) => this.#revisions.hasChanged(place));
     if (changed.length > 0) return timedOut(`the transaction ${late}: other writers changed ${listOf(changed)}`);
@@ -259,6 +326,9 @@ class Call {
     return timedOut(`the transaction ${late}${this.#usesRanges ? ": other writers may have changed a range that it reads" : ""}`);
   }
 }
+
+/** Whether the key is set or deleted. An addition never gives way to queued calls. @param {Draft} draft */
+const isReplaced = (draft) => draft.isChanged && draft.addition === undefined;
 
 /** One key or value that is too large has another cure. @param {NotApplied} error */
 const exceedsRequest = ({ code, field }) => code === "TOO_LARGE" && !/\b(key|value|start|end)$/.test(field);
@@ -270,18 +340,4 @@ function listOf(keys) {
   return `${names.slice(0, KEYS_NAMED_MAX).join(", ")}${more}`;
 }
 
-/**
- * @param {import("./store.cjs").Requests} calls
- * @param {string} call with its parameters, for errors
- * @param {any[]} given the function and the options
- * @param {Fence} [fence]
- * @returns {Promise<unknown>}
- */
-async function transactMaps(calls, call, given, fence) {
-  const [change, options] = given;
-  requireFunction(change, call);
-  requireOptions(call, given, 1, CALL_OPTIONS);
-  return await new Call(calls, { ...options, timeoutMs: options?.timeoutMs ?? calls.timeoutMs }, fence).run(change);
-}
-
-exports.transactMaps = transactMaps;
+exports.Call = Call;

@@ -1,13 +1,14 @@
-// What the function of `client.transact` or `lock.transact` gets.
+// `client.transact` and `lock.transact` with a function, and the `tx` that this function gets.
 
 "use strict";
 
 const { BOUNDS, kindOf, positive, refuseMore, requireArray, requireFunction, requireOptions } = require("../arguments.cjs");
-const { rangeMessage } = require("../data.cjs");
+const { CALL_OPTIONS, rangeMessage } = require("../data.cjs");
 const { Scan } = require("../scan.cjs");
 const { placeOf } = require("./draft.cjs");
 const { keyFrom } = require("./listing.cjs");
 const { TypedMap } = require("./map.cjs");
+const { Call } = require("./transactions.cjs");
 const { countRange, deleteListed, listRange } = require("./tx-ranges.cjs");
 
 /** The map alone decides on the types of keys and values. @template T @typedef {[T][T extends unknown ? 0 : never]} Given */
@@ -356,4 +357,20 @@ class Transaction {
 /** @param {KeyRange<any> & Order} [options] @returns {[KeyRange<any>, Order]} */
 const splitOrder = ({ limit, reverse, ...range } = {}) => [range, { limit, reverse }];
 
+/**
+ * @param {import("./store.cjs").Requests} calls
+ * @param {string} call with its parameters, for errors
+ * @param {any[]} given the function and the options
+ * @param {import("./transactions.cjs").Fence} [fence]
+ * @returns {Promise<unknown>}
+ */
+async function transactMaps(calls, call, given, fence) {
+  const [change, options] = given;
+  requireFunction(change, call);
+  requireOptions(call, given, 1, CALL_OPTIONS);
+  const timeoutMs = options?.timeoutMs ?? calls.timeoutMs;
+  return await Call.run(calls, { ...options, timeoutMs }, fence, (attempt) => change(new Transaction(attempt, calls.keyQueues)));
+}
+
 exports.Transaction = Transaction;
+exports.transactMaps = transactMaps;

@@ -5,7 +5,7 @@ import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { Client } from "../../src/index.js";
 import { placeOf } from "../../src/typed/draft.cjs";
-import { KeyQueues } from "../../src/typed/key-queues.cjs";
+import { KeyQueues, rewriting } from "../../src/typed/key-queues.cjs";
 import { Refusal, startMock } from "./mock.js";
 
 const increment = (count = 0) => count + 1;
@@ -22,19 +22,29 @@ async function start(context, answers) {
 test("calls for the same keys in another order do not block each other, and leave nothing behind", async () => {
   const queues = new KeyQueues();
   const ran = [];
-  const run = (map, keys) => queues.run(keys.map((key) => placeOf(map, key)), { timeoutMs: 60_000 }, async () => {
+  const run = async (map, keys) => {
+    const ticket = queues.join(keys.map((key) => rewriting(placeOf(map, key))));
+    await queues.wait(ticket, { timeoutMs: 60_000 });
     ran.push(`${map}:${keys}`);
     await nextTurn();
-  });
+    ticket.leave();
+  };
   await Promise.all([run("m", ["a"]), run("m", ["a", "b"]), run("m", ["b", "a"]), run("m", ["b"]), run("n", ["a"])]);
   assert.deepEqual([ran, queues.size], [["m:a", "n:a", "m:a,b", "m:b,a", "m:b"], 0]);
+});
+
+test("a map's transact gets the new values with its first conflict", async (context) => {
+  const outcomes = [{ revision: "6", results: [{ entry: { key: "YQ==", value: btoa(7), revision: "6" } }] }, { revision: "7", succeeded: true }];
+  const { map, sent } = await start(context, { Txn: () => outcomes.shift() });
+  assert.equal(await map.transact(["a"], (values) => values.set("a", values.get("a") + 1).get("a")), 8);
+  assert.deepEqual([sent("Get").length, sent("Txn").map(({ conditions }) => conditions[0].revision)], [1, ["5", "6"]]);
 });
 
 test("conflicts that last for the timeout end as not applied", async (context) => {
   let revision = 5;
   const found = () => ({ results: [{ entry: { key: "YQ==", value: "MQ==", revision: `${++revision}` } }] });
   const { map } = await start(context, { Txn: found, Take: found });
-  const error = { name: "NotApplied", isFinal: false, message: /other writers kept changing "a" in the map "stock"/ };
+  const error = { name: "NotApplied", isFinal: false, message: /other writers changed "a" in the map "stock"/ };
   await Promise.all([
     assert.rejects(map.transact(["a"], (values) => values.set("a", 2), { timeoutMs: 2000 }), error),
     assert.rejects(map.update("b", increment, { timeoutMs: 2000 }), { ...error, message: /other writers kept changing "b"/ }),

@@ -2,6 +2,10 @@ export { Attempt };
 import { Objects, Slot } from "./slot.cjs";
 export type Place = import("./draft.cjs").Place;
 export type Typed = import("./slot.cjs").Typed;
+export type Located = {
+    place: Place;
+    typed: Typed;
+};
 export type State = {
     snapshot: import("./snapshot.cjs").Snapshot;
     /**
@@ -28,6 +32,16 @@ declare class Attempt {
         result: Awaited<R>;
         drafts: import("./draft.cjs").Draft[];
     }>;
+    /**
+     * Like `run`, for a synchronous function whose keys are read already. The function itself has to finish their slots.
+     * @template R
+     * @param {Located[]} keys
+     * @param {(slots: Slot[]) => R} change
+     */
+    runNamed<R>(keys: Located[], change: (slots: Slot[]) => R): {
+        result: R;
+        drafts: import("./draft.cjs").Draft[];
+    };
     /** Dooms the attempt, and returns the first reason for that. @param {unknown} error */
     fail(error: unknown): unknown;
     /** Throws if the function has ended, and its changes were taken. */
@@ -36,14 +50,8 @@ declare class Attempt {
     read<T>(place: Place, typed: Typed, step: (slot: Slot) => T): Promise<T>;
     /** Runs a step at once, unless the key is being read, or it has to wait for a move or a range. @param {Place} place @param {Typed} typed @param {(slot: Slot) => void} step */
     write(place: Place, typed: Typed, step: (slot: Slot) => void): void;
-    /** Returns whether the source exists. @param {{ place: Place, typed: Typed }} source @param {{ place: Place, typed: Typed }} target */
-    move(source: {
-        place: Place;
-        typed: Typed;
-    }, target: {
-        place: Place;
-        typed: Typed;
-    }): Promise<boolean>;
+    /** Returns whether the source exists. @param {Located} source @param {Located} target */
+    move(source: Located, target: Located): Promise<boolean>;
     /** Runs a step on a range, after all steps before it. @template T @param {(state: State) => Promise<T>} step */
     inRange<T>(step: (state: State) => Promise<T>): Promise<T>;
     /** Dooms the attempt if its function returns before this loop has ended. @param {() => Promise<void>} loop */

@@ -13,7 +13,7 @@ export type Member = {
     isAdmitted: boolean;
     onAdmitted: () => void;
 };
-/** The use of a key by an update. @param {Place} place @returns {Use} */
+/** The use of a key by an update, or by a map's `transact`. @param {Place} place @returns {Use} */
 declare const rewriting: (place: Place) => Use;
 /**
  * The position of one call in the queues of its keys. It joins all at once, so that it waits only for earlier calls. One key after the other,
@@ -45,17 +45,16 @@ declare class KeyQueues {
     lastOwner({ name }: Place): object | undefined;
     /** @param {Use[]} uses each key once @param {object} [owner] */
     join(uses: Use[], owner?: object): Ticket;
-    /**
-     * Runs an action that reads and writes keys, once the earlier calls for them have ended. It waits as long as the servers answer those.
-     * @template T
-     * @param {Place[]} places each once
-     * @param {{ timeoutMs: number, signal?: AbortSignal }} options
-     * @param {(leftMs: number) => Promise<T>} action `leftMs`: the timeout, less the time that it has waited while no server answered
-     */
-    run<T>(places: Place[], { timeoutMs, signal }: {
-        timeoutMs: number;
-        signal?: AbortSignal;
-    }, action: (leftMs: number) => Promise<T>): Promise<T>;
     /** A server has answered a transaction, so the calls that wait keep waiting. */
     answered(): void;
+    /**
+     * Waits until a ticket is admitted, for as long as the servers answer the earlier calls. Returns the timeout, less the time that has
+     * passed without an answer.
+     * @param {Ticket} ticket
+     * @param {{ timeoutMs: number, signal?: AbortSignal }} options
+     */
+    wait(ticket: Ticket, { timeoutMs, signal }: {
+        timeoutMs: number;
+        signal?: AbortSignal;
+    }): Promise<number>;
 }

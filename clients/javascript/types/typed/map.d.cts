@@ -9,6 +9,15 @@ export type RangeOptions = Omit<import("../client.cjs").ScanOptions, "keysOnly">
 export type KeyRange<K> = import("./coding.cjs").KeyRange<K>;
 export type LoopOptions<K> = KeyRange<K> & RangeOptions;
 export type Synchronous<R> = R extends PromiseLike<unknown> ? never : R;
+export type Source = {
+    client: import("../client.cjs").Client;
+    /**
+     * Those of the client.
+     */
+    calls: import("./store.cjs").Requests;
+    name: string;
+    transact: (change: (tx: import("./tx.cjs").Transaction) => unknown, options?: CallOptions) => Promise<any>;
+};
 /**
  * A map of the cluster with keys of the type `K` and values of the type `V`. It has the methods of `Map` as async calls, and keeps its keys
  * in order. A stored key or value of another type causes a `DecodeError`.
@@ -18,11 +27,11 @@ export type Synchronous<R> = R extends PromiseLike<unknown> ? never : R;
  */
 declare class TypedMap<K, V> {
     #private;
-    /** @param {import("./updates.cjs").Source} source @param {import("./coding.cjs").Coding<K, V>} coding */
-    constructor(source: import("./updates.cjs").Source, coding: import("./coding.cjs").Coding<K, V>);
+    /** @param {Source} source @param {import("./coding.cjs").Coding<K, V>} coding */
+    constructor(source: Source, coding: import("./coding.cjs").Coding<K, V>);
     /** For transactions. @internal @template K, V @param {TypedMap<K, V>} map */
     static partsOf<K, V>(map: TypedMap<K, V>): {
-        source: import("./updates.cjs").Source;
+        source: Source;
         coding: import("./coding.cjs").Coding<K, V>;
     };
     /**

@@ -3,8 +3,5 @@ export type Stored = import("./slot.cjs").Typed & {
     bytes: import("../data.cjs").Bytes;
 };
 /** @typedef {import("./slot.cjs").Typed & { bytes: import("../data.cjs").Bytes }} Stored */
-/**
- * @param {Stored[]} removed what was read and deleted, and whose objects were set nowhere
- * @param {Stored[]} inserted new objects at new keys
- */
-declare function checkNothingIsLost(removed: Stored[], inserted: Stored[]): void;
+/** @param {import("./slot.cjs").Slot[]} slots all keys of an attempt */
+declare function checkNothingIsLost(slots: import("./slot.cjs").Slot[]): void;

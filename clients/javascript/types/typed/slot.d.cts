@@ -62,7 +62,7 @@ declare class Slot {
     get isWritten(): boolean;
     /** The values that are gone with this key, and whose objects were set nowhere. @returns {import("./moves.cjs").Stored[]} */
     get removed(): import("./moves.cjs").Stored[];
-    /** @returns {import("./moves.cjs").Stored[]} */
+    /** The value of a new key, unless it was read from another one. @returns {import("./moves.cjs").Stored[]} */
     get inserted(): import("./moves.cjs").Stored[];
     /** Takes what is stored. An earlier addition becomes a set. @param {import("../data.cjs").Entry | undefined} entry */
     read(entry: import("../data.cjs").Entry | undefined): void;

@@ -41,6 +41,8 @@ declare class Snapshot {
      * @param {Place} place
      */
     get(place: Place): Promise<import("../data.cjs").Entry | undefined>;
+    /** The entry of a key that is read already. Later reads have to fit it. @param {Place} place */
+    use(place: Place): import("../data.cjs").Entry | undefined;
     /**
      * The next page of a range, with the writes of the transaction. Rejects like `get`.
      * @param {Query} query

@@ -1,9 +1,12 @@
+export { CONFLICTS_BEFORE_TURN };
 export { needsLimit };
 export { ranOutOfTime };
 export { Store };
 export { timedOut };
 import { Entry, entryIn } from "../data.cjs";
 import { NotApplied } from "../errors.cjs";
+/** After this many conflicts, a call asks the leader for a turn. */
+declare const CONFLICTS_BEFORE_TURN = 2;
 export type Span = import("./listing.cjs").Span;
 export type Place = import("./draft.cjs").Place;
 export type Limit = import("../waiting.cjs").Limit;
@@ -49,7 +52,6 @@ declare class Store {
     #private;
     /** @param {Requests} calls */
     constructor(calls: Requests);
-    get hasTurn(): boolean;
     /** @param {Place[]} places @param {RequestOptions} options @returns {Promise<Read>} */
     read(places: Place[], options: RequestOptions): Promise<Read>;
     /** @param {Place[]} places @param {Span[]} spans @param {RequestOptions} options @returns {Promise<Read>} */
@@ -75,14 +77,14 @@ declare class Store {
     /** Rejects if one request cannot name these keys. It sends conditions alone, which change nothing. @param {Place[]} places of one map @param {RequestOptions} options */
     checkFits(places: Place[], options: RequestOptions): Promise<void>;
     /**
-     * Like `commit`, for one map and without a turn. It can share a message with other calls, and after a conflict it returns the new entries.
+     * Like `commit`, for keys of one map. Outside a turn, it shares a message with other calls, and returns the new entries after a conflict.
      * @param {import("./draft.cjs").Draft[]} drafts
      * @param {RequestOptions} options
-     * @returns {Promise<{ succeeded: boolean, entries: (Entry | undefined)[] }>}
+     * @returns {Promise<{ succeeded: boolean, found?: Read }>}
      */
     commitInMap(drafts: import("./draft.cjs").Draft[], options: RequestOptions): Promise<{
         succeeded: boolean;
-        entries: (Entry | undefined)[];
+        found?: Read;
     }>;
     /** Ends a turn that no commit has ended. If that fails, the server ends it within seconds. */
     release(): Promise<void>;

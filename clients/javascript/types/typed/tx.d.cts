@@ -1,4 +1,5 @@
 export { Transaction };
+export { transactMaps };
 import { Scan } from "../scan.cjs";
 import { TypedMap } from "./map.cjs";
 export type Given<T> = [T][T extends unknown ? 0 : never];
@@ -164,3 +165,11 @@ declare class Transaction {
      */
     expire<K, V>(map: TypedMap<K, V>, key: Given<K>, ttlMs: number): Promise<boolean>;
 }
+/**
+ * @param {import("./store.cjs").Requests} calls
+ * @param {string} call with its parameters, for errors
+ * @param {any[]} given the function and the options
+ * @param {import("./transactions.cjs").Fence} [fence]
+ * @returns {Promise<unknown>}
+ */
+declare function transactMaps(calls: import("./store.cjs").Requests, call: string, given: any[], fence?: import("./transactions.cjs").Fence): Promise<unknown>;
