@@ -9,9 +9,10 @@ const { clearInterval, setInterval } = require("node:timers");
 const { Failed } = require("./attempts.cjs");
 const { hostAndPort, normalize } = require("./endpoints.cjs");
 const { ABSENT, HEADER } = require("./home.cjs");
+const { parseJson } = require("./json.cjs");
 const { isSilence } = require("./lookup.cjs");
 const { Pipelines } = require("./pipeline.cjs");
-const { envelope, failureIn, failureOf, parseJson } = require("./protocol.cjs");
+const { envelope, failureIn, failureOf } = require("./protocol.cjs");
 const { Responses } = require("./responses.cjs");
 const { Limit } = require("./waiting.cjs");
 

@@ -1,8 +1,12 @@
-// What `JSON.stringify` makes of the results: the same fields as `raftmap --json`, in camelCase.
+// Parses JSON, and defines what `JSON.stringify` makes of the results: the same fields as `raftmap --json`, in camelCase.
 
 "use strict";
 
 const { isUtf8 } = require("node:buffer");
+const { unlessFailing } = require("./errors.cjs");
+
+/** Nothing if the text is not JSON, like the error page of a proxy. @param {string} text */
+const parseJson = (text) => unlessFailing(() => JSON.parse(text));
 
 /** Revisions are far below the largest exact number. @param {bigint} integer */
 const number = (integer) => (integer <= BigInt(Number.MAX_SAFE_INTEGER) ? Number(integer) : `${integer}`);
@@ -32,4 +36,5 @@ const withJson = (result) => Object.defineProperty(result, "toJSON", {
 
 exports.dataJson = dataJson;
 exports.number = number;
+exports.parseJson = parseJson;
 exports.withJson = withJson;

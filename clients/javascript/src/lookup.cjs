@@ -73,7 +73,7 @@ class Lookups {
     const earlier = known.get(host);
     const isPaused = performance.now() < (this.#silentAt.get(host) ?? -Infinity) + SILENCE_PAUSE_MS;
     if (earlier && isPaused && !this.#isAwaited()) return earlier;
-    const { found, began } = this.#running.get(host) ?? this.#start(host);
+    const { found, began } = this.#running.getOrInsertComputed(host, () => this.#start(host));
     if (!earlier) return found;
     const patience = sleep(Math.max(0, began + PATIENCE_MS - performance.now()), earlier, { ref: false });
     return Promise.race([found.catch(() => earlier), patience]);
@@ -94,9 +94,7 @@ class Lookups {
         this.#running.delete(host);
       }
     };
-    const running = { found: lookUp(), began: performance.now() };
-    this.#running.set(host, running);
-    return running;
+    return { found: lookUp(), began: performance.now() };
   }
 
   /**

@@ -9,6 +9,7 @@ const { ClusterTime } = require("./cluster-time.cjs");
 const { toBytes } = require("./data.cjs");
 const { RaftmapError } = require("./errors.cjs");
 const { isOtherCluster } = require("./servers.cjs");
+const { Changes } = require("./waiting.cjs");
 const { Watching } = require("./watching.cjs");
 
 const PAUSE_MS = 500; // after an error, because a refusal returns at once
@@ -48,8 +49,7 @@ class Mirror {
   #hasNews = false;
   /** Whether an entry has had an expiry, so that the time matters. */
   #hasExpiry = false;
-  /** @type {(() => void)[]} */
-  #waiting = [];
+  #changes = new Changes();
 
   /**
    * Returns a mirror once it is complete.
@@ -109,7 +109,7 @@ class Mirror {
    */
   async changed() {
     refuseMore("changed()", arguments, 0);
-    while (!this.#hasNews && !this.#error && !this.#isOver) await new Promise((resolve) => this.#waiting.push(() => resolve(undefined)));
+    while (!this.#hasNews && !this.#error && !this.#isOver) await this.#changes.next();
     const error = this.#error;
     this.#error = undefined;
     if (error) throw error;
@@ -122,7 +122,7 @@ class Mirror {
   close() {
     this.#isOver = true;
     this.#abort.abort();
-    this.#notify();
+    this.#changes.notify();
   }
 
   async #follow() {
@@ -130,10 +130,10 @@ class Mirror {
       try {
         if (!await this.#step()) this.#isOver = true;
         else if (this.#hasExpiry) void this.#time.refresh();
-        this.#notify();
+        this.#changes.notify();
       } catch (error) {
         this.#interrupt(error);
-        this.#notify();
+        this.#changes.notify();
         await sleep(PAUSE_MS, undefined, { signal: this.#abort.signal }).catch(() => {});
       }
     }
@@ -172,10 +172,6 @@ class Mirror {
     }
     this.#revision = revision;
     this.#hasNews = true;
-  }
-
-  #notify() {
-    for (const resolve of this.#waiting.splice(0)) resolve();
   }
 }
 

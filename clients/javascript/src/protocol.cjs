@@ -87,15 +87,6 @@ function readFields(bytes) {
   return fields;
 }
 
-/** Nothing if the text is not JSON, like the error page of a proxy. @param {string} text */
-function parseJson(text) {
-  try {
-    return JSON.parse(text);
-  } catch {
-    return undefined;
-  }
-}
-
 /** A message as it stands in a stream. @param {string} text @returns {import("./data.cjs").Bytes} */
 function envelope(text) {
   const message = Buffer.from(text);
@@ -138,4 +129,3 @@ exports.envelope = envelope;
 exports.Envelopes = Envelopes;
 exports.failureIn = failureIn;
 exports.failureOf = failureOf;
-exports.parseJson = parseJson;

@@ -4,7 +4,8 @@
 
 const { NGHTTP2_CANCEL } = require("node:http2").constants;
 const { Failed } = require("./attempts.cjs");
-const { Envelopes, envelope, parseJson } = require("./protocol.cjs");
+const { parseJson } = require("./json.cjs");
+const { Envelopes, envelope } = require("./protocol.cjs");
 const { Changes } = require("./waiting.cjs");
 
 class Responses {

@@ -81,9 +81,7 @@ class Servers {
 
   /** @param {string} address */
   #link(address) {
-    let link = this.#links.get(address);
-    if (!link) this.#links.set(address, (link = new Link()));
-    return link;
+    return this.#links.getOrInsertComputed(address, () => new Link());
   }
 
   /** @param {string} address */

@@ -3,7 +3,7 @@
 "use strict";
 
 const { Patience } = require("./patience.cjs");
-const { Room } = require("./waiting.cjs");
+const { Semaphore } = require("./waiting.cjs");
 
 // What one client sends at the same time is limited, because all others wait for it.
 const BYTES_MAX = 8 << 20;
@@ -13,7 +13,7 @@ const CALLS_MAX = 200;
 
 /** The time of a call begins with its turn. To wait for that has no limit as long as the servers answer other calls. */
 class Turns {
-  #room = new Room(BYTES_MAX);
+  #room = new Semaphore(BYTES_MAX);
   #patience = new Patience(`${CALLS_MAX} other calls of this client`);
 
   /** What a call with a request of so many bytes takes up. @param {number} bytes */

@@ -162,11 +162,11 @@ const limitsBySignal = new WeakMap();
 function stopOnAbort(limit, signal) {
   const stop = (/** @type {Limit} */ one) => one.stop(new Failed("the call was aborted", { next: "stop", cause: signal.reason }));
   if (signal.aborted) stop(limit);
-  const limits = limitsBySignal.get(signal) ?? new List();
-  if (!limitsBySignal.has(signal)) {
-    limitsBySignal.set(signal, limits);
+  /** @type {List<Limit>} */
+  const limits = limitsBySignal.getOrInsertComputed(signal, () => {
     signal.addEventListener("abort", () => limits.values().forEach(stop), { once: true });
-  }
+    return new List();
+  });
   const item = limits.add(limit);
   return () => limits.delete(item);
 }
@@ -186,62 +186,52 @@ class Changes {
   }
 }
 
-/** @typedef {{ share: number, enter: () => void, isIn: boolean, isGone: boolean, next: Place | undefined }} Place */
-
-/** Limits what is in progress at the same time. Others wait, in the order in which they came. */
-class Room {
+/** Limits what is in progress at the same time. Others wait, in order of arrival. */
+class Semaphore {
   #free;
-  /** The queue is a linked list, because `shift` copies a long array. @type {Place | undefined} */
-  #first;
-  /** @type {Place | undefined} */
-  #last;
+  /** @type {List<{ share: number, resolve: (value?: unknown) => void, isAdmitted: boolean }>} */
+  #waiting = new List();
 
   /** @param {number} size */
   constructor(size) {
     this.#free = size;
   }
 
-  /** Takes a share if nobody has to wait for that. @param {number} share */
+  /** Takes a share if that needs no wait. @param {number} share */
   takeAtOnce(share) {
-    if (this.#first || share > this.#free) return false;
+    if (this.#waiting.first || share > this.#free) return false;
     this.#free -= share;
     return true;
   }
 
   /** @param {number} share @param {Limit} limit */
   async take(share, limit) {
-    /** @type {Place} */
-    const place = { share, enter: () => {}, isIn: false, isGone: false, next: undefined };
-    const entered = new Promise((resolve) => (place.enter = () => resolve(undefined)));
-    if (this.#last) this.#last.next = place;
-    else this.#first = place;
-    this.#last = place;
-    this.give(0);
-    if (place.isIn) return;
+    if (this.takeAtOnce(share)) return;
+    const { promise, resolve } = Promise.withResolvers();
+    const waiter = { share, resolve, isAdmitted: false };
+    const item = this.#waiting.add(waiter);
     try {
-      await limit.wait(entered);
+      await limit.wait(promise);
     } catch (error) {
-      place.isGone = true;
-      this.give(place.isIn ? share : 0);
+      this.#waiting.delete(item);
+      this.give(waiter.isAdmitted ? share : 0);
       throw error;
     }
   }
 
-  /** Returns a share, and lets in who fits. @param {number} share */
+  /** Returns a share, and admits the waiters that fit now. @param {number} share */
   give(share) {
     this.#free += share;
-    for (let first = this.#first; first && (first.isGone || first.share <= this.#free); first = this.#first) {
-      this.#first = first.next;
-      if (!first.next) this.#last = undefined;
-      if (first.isGone) continue;
-      this.#free -= first.share;
-      first.isIn = true;
-      first.enter();
+    for (let next = this.#waiting.first; next && next.share <= this.#free; next = this.#waiting.first) {
+      this.#waiting.deleteFirst();
+      this.#free -= next.share;
+      next.isAdmitted = true;
+      next.resolve();
     }
   }
 }
 
 exports.Changes = Changes;
 exports.Limit = Limit;
-exports.Room = Room;
+exports.Semaphore = Semaphore;
 exports.stopOnAbort = stopOnAbort;

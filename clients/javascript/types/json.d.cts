@@ -1,6 +1,9 @@
 export { dataJson };
 export { number };
+export { parseJson };
 export { withJson };
+/** Nothing if the text is not JSON, like the error page of a proxy. @param {string} text */
+declare const parseJson: (text: string) => any;
 /** Revisions are far below the largest exact number. @param {bigint} integer */
 declare const number: (integer: bigint) => string | number;
 /**

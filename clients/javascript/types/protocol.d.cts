@@ -2,7 +2,6 @@ export { envelope };
 export { Envelopes };
 export { failureIn };
 export { failureOf };
-export { parseJson };
 export type Failure = {
     reason: string;
     isNotApplied: boolean;
@@ -40,8 +39,6 @@ declare function failureOf({ reason, outcome, code, field, limit, retryAfterMs }
     limit?: string;
     retryAfterMs?: number;
 }): Failure;
-/** Nothing if the text is not JSON, like the error page of a proxy. @param {string} text */
-declare function parseJson(text: string): any;
 /** A message as it stands in a stream. @param {string} text @returns {import("./data.cjs").Bytes} */
 declare function envelope(text: string): import("./data.cjs").Bytes;
 /** Reads the messages of a stream, whatever pieces they arrive in. */

@@ -1,6 +1,6 @@
 export { Changes };
 export { Limit };
-export { Room };
+export { Semaphore };
 export { stopOnAbort };
 import { Failed } from "./attempts.cjs";
 /**
@@ -48,23 +48,15 @@ declare class Changes {
     next(): Promise<void>;
     notify(): void;
 }
-export type Place = {
-    share: number;
-    enter: () => void;
-    isIn: boolean;
-    isGone: boolean;
-    next: Place | undefined;
-};
-/** @typedef {{ share: number, enter: () => void, isIn: boolean, isGone: boolean, next: Place | undefined }} Place */
-/** Limits what is in progress at the same time. Others wait, in the order in which they came. */
-declare class Room {
+/** Limits what is in progress at the same time. Others wait, in order of arrival. */
+declare class Semaphore {
     #private;
     /** @param {number} size */
     constructor(size: number);
-    /** Takes a share if nobody has to wait for that. @param {number} share */
+    /** Takes a share if that needs no wait. @param {number} share */
     takeAtOnce(share: number): boolean;
     /** @param {number} share @param {Limit} limit */
     take(share: number, limit: Limit): Promise<void>;
-    /** Returns a share, and lets in who fits. @param {number} share */
+    /** Returns a share, and admits the waiters that fit now. @param {number} share */
     give(share: number): void;
 }

@@ -9,6 +9,7 @@ const { spawn } = require("node:child_process");
 const process = require("node:process");
 const { clearTimeout, setTimeout } = require("node:timers");
 const { getSystemErrorMap } = require("node:util");
+const { parseJson } = require("../json.cjs");
 const { HOW_TO_INSTALL } = require("./program.cjs");
 
 /** To start, and to stop. Generous, because a busy machine must not fail a test. */
@@ -113,20 +114,14 @@ function firstLine(stream) {
 
 /** @param {string | undefined} line @returns {Addresses | undefined} */
 function addressesIn(line = "") {
-  try {
-    const { endpoint, redis, etcd } = JSON.parse(line);
-    return endpoint && redis && etcd ? { endpoint, redis, etcd } : undefined;
-  } catch {
-    return undefined;
-  }
+  const { endpoint, redis, etcd } = parseJson(line) ?? {};
+  return endpoint && redis && etcd ? { endpoint, redis, etcd } : undefined;
 }
 
 /** Nothing if it takes longer. @template T @param {number} ms @param {Promise<T>} promise */
 async function within(ms, promise) {
-  /** @type {NodeJS.Timeout | undefined} */
-  let timer;
-  /** @type {Promise<undefined>} */
-  const timeout = new Promise((resolve) => (timer = setTimeout(() => resolve(undefined), ms)));
+  const { promise: timeout, resolve } = /** @type {PromiseWithResolvers<undefined>} */ (Promise.withResolvers());
+  const timer = setTimeout(() => resolve(undefined), ms);
   try {
     return await Promise.race([promise, timeout]);
   } finally {

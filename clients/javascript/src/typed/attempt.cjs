@@ -74,7 +74,7 @@ class Attempt {
   }
 
   /**
-   * Like `run`, for a synchronous function whose keys are read already. The function itself has to finish their slots.
+   * Like `run`, for a synchronous function whose keys are read already. It finishes the slots whose values it may have changed in place.
    * @template R
    * @param {Located[]} keys
    * @param {(slots: Slot[]) => R} change
@@ -215,9 +215,7 @@ class Attempt {
 
   /** @param {Place} place @param {Typed} typed */
   #slot(place, typed) {
-    const slot = this.#slots.get(place.name) ?? new Slot(place, typed, this.#objects);
-    this.#slots.set(place.name, slot);
-    return slot;
+    return this.#slots.getOrInsertComputed(place.name, () => new Slot(place, typed, this.#objects));
   }
 
   /** @template T @param {Slot} slot @param {(slot: Slot) => T} step */

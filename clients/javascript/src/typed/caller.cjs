@@ -22,10 +22,7 @@ class Caller {
   #onStop;
   /** The function sees the `AsyncLocalStorage` of its caller. */
   #context = new AsyncResource("raftmap.update");
-  /** @type {(value: any) => void} */
-  #resolve = () => {};
-  /** @type {(error: unknown) => void} */
-  #reject = () => {};
+  #result = Promise.withResolvers();
   /** @type {Limit | undefined} */
   #timer;
   #until = 0;
@@ -46,7 +43,7 @@ class Caller {
     this.#now = now;
     this.#onStop = onStop;
     this.deadline = now() + update.options.timeoutMs;
-    this.result = new Promise((resolve, reject) => ([this.#resolve, this.#reject] = [resolve, reject]));
+    this.result = this.#result.promise;
   }
 
   start() {
@@ -85,8 +82,8 @@ class Caller {
     this.isOver = true;
     this.#timer?.end();
     this.#leave();
-    if ("value" in outcome) this.#resolve(outcome.value);
-    else this.#reject(outcome.error);
+    if ("value" in outcome) this.#result.resolve(outcome.value);
+    else this.#result.reject(outcome.error);
   }
 
   #startTimer() {

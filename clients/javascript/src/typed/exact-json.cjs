@@ -19,8 +19,6 @@ const isUnsafeInteger = (token) => /^-?\d+$/.test(token) && !Number.isSafeIntege
 /** Whether a read would round this number, or make it infinite. @param {string} token */
 const isTooLarge = (token) => isUnsafeInteger(token) || Math.abs(Number(token)) === Infinity;
 
-const { isRawJSON } = /** @type {JSON & { isRawJSON(value: unknown): boolean }} */ (JSON);
-
 /**
  * The first part of a value that would not come back from JSON as it is.
  * @param {any} value
@@ -32,7 +30,7 @@ function flawIn(value, path, dates) {
   if (value === null || typeof value === "boolean") return undefined;
   if (typeof value === "number") return Number.isFinite(value) ? undefined : `${value}`;
   if (typeof value === "string") return value.isWellFormed() ? undefined : "half of a surrogate pair";
-  if (isRawJSON(value) && isTooLarge(value.rawJSON)) return "a raw number beyond the safe integers";
+  if (JSON.isRawJSON(value) && isTooLarge(value.rawJSON)) return "a raw number beyond the safe integers";
   const isArray = Array.isArray(value);
   if (!isArray && (typeof value !== "object" || !isPlain(value))) {
     if (!isDate(value)) return kindOf(value);

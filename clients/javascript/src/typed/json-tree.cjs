@@ -3,7 +3,7 @@
 "use strict";
 
 const { isUtf8 } = require("node:buffer");
-const { parseJson } = require("../protocol.cjs");
+const { parseJson } = require("../json.cjs");
 
 const TOKENS = /"[^"\\]*(?:\\.[^"\\]*)*"|[[\]{}]|[^\s,:[\]{}"]+/g;
 

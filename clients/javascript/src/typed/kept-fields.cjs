@@ -73,10 +73,7 @@ function mergeArrays(stored, before, after, path, rules) {
   }
   /** The positions of equal items in `before`, and how many of them `after` has. @type {Map<string, { positions: number[], used: number }>} */
   const groups = new Map();
-  before.forEach((item, at) => {
-    const text = textOf(item, "fields");
-    if (!groups.get(text)?.positions.push(at)) groups.set(text, { positions: [at], used: 0 });
-  });
+  before.forEach((item, at) => groups.getOrInsert(textOf(item, "fields"), { positions: [], used: 0 }).positions.push(at));
   const origins = after.map((item) => {
     const group = groups.get(textOf(item, "fields"));
     return group?.positions[group.used++];

@@ -132,8 +132,7 @@ class KeyQueues {
   join(uses, owner) {
     return new Ticket(uses, (use, onAdmitted) => {
       const { name } = use.place;
-      const queue = this.#queues.get(name) ?? new Queue();
-      this.#queues.set(name, queue);
+      const queue = this.#queues.getOrInsertComputed(name, () => new Queue());
       queue.lastOwner = owner;
       const remove = queue.add(use, onAdmitted);
       return () => {

@@ -88,6 +88,7 @@ class Values {
         slot.delete();
       } else if (this.#assigned.has(key) || !slot.draft.bytes || !Object.is(value, slot.get({ coding, key }))) {
         if (entriesByValue.get(value)?.length !== 1) this.#refuseLateChange(key, value);
+        // The function has returned, so no change can follow this set: the slot needs no fingerprint and no `finish`.
         slot.set({ coding, key, value, bytes: coding.encodeValue(key, value), fingerprint: undefined }, ttlMs);
       } else {
         slot.finish();

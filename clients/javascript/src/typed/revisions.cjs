@@ -15,8 +15,7 @@ class Revisions {
   note(places, entries) {
     places.forEach(({ name }, at) => {
       const revision = entries[at]?.revision;
-      if (!this.#first.has(name)) this.#first.set(name, revision);
-      else if (this.#first.get(name) !== revision) this.#changed.add(name);
+      if (this.#first.getOrInsert(name, revision) !== revision) this.#changed.add(name);
     });
   }
 

@@ -92,7 +92,7 @@ class Snapshot {
       const listing = merge(query, page, written);
       // If an earlier condition on this part still holds, the same number means the same keys.
       const name = `${listing.storedCount} keys ${nameOf(listing.read)}`;
-      if (!this.#ranges.has(name)) this.#ranges.set(name, { span: listing.read, keys: listing.storedCount, revision, countOnly: false });
+      this.#ranges.getOrInsert(name, { span: listing.read, keys: listing.storedCount, revision, countOnly: false });
       this.#revision ??= revision;
       // Too many ranges must always fail. Otherwise, a function that only reads would fail only while others write.
       if (revision !== this.#revision || this.#ranges.size > RANGES_MAX) await this.#readTogether([]);

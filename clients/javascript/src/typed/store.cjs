@@ -45,28 +45,21 @@ const SCAN_LIMIT_MAX = 2 ** 32 - 1;
 /** An entry for each key and a state for each range, at one revision. @typedef {{ revision: bigint, entries: (Entry | undefined)[], ranges?: RangeState[] }} Read */
 /** Holds if the span has so many keys and, unless `countOnly`, none is newer. @typedef {{ span: Span, keys: number, revision: bigint, countOnly: boolean }} RangeCondition */
 
-/** @template T @param {T[]} items @param {(item: T) => string} mapOf */
-function byMap(items, mapOf) {
-  /** @type {Map<string, T[]>} */
-  const groups = new Map();
-  for (const item of items) {
-    if (!groups.get(mapOf(item))?.push(item)) groups.set(mapOf(item), [item]);
-  }
-  return [...groups];
-}
+/** In order of the first appearance of each map. @template {{ map: string }} T @param {T[]} items */
+const byMap = (items) => Map.groupBy(items, ({ map }) => map);
 
 /** The entries of a response to a request that has named the keys map by map. @param {Place[]} places @param {any} response @returns {Read} */
 function readOf(places, { revision = 0, results }) {
-  const requested = byMap(places, ({ map }) => map).flatMap(([, ofMap]) => ofMap);
+  const requested = [...byMap(places).values()].flat();
   const found = new Map(requested.map((place, at) => [place, entryIn(results[at])]));
   return { revision: BigInt(revision), entries: places.map((place) => found.get(place)) };
 }
 
-/** The keys by map, in order of their first appearance. @param {Place[]} places */
-const keysOf = (places) => new Map(byMap(places, ({ map }) => map).map(([map, ofMap]) => [map, ofMap.map(({ key }) => key)]));
+/** @param {Place[] | undefined} places */
+const keysOf = (places) => places?.map(({ key }) => key);
 
 /** @param {Place[]} places */
-const mapKeysOf = (places) => Array.from(keysOf(places), ([map, keys]) => ({ map, keys }));
+const mapKeysOf = (places) => Array.from(byMap(places), ([map, ofMap]) => ({ map, keys: keysOf(ofMap) }));
 
 /** @param {Span} span */
 const boundsOf = ({ start, end }) => ({ start: Buffer.from(start, "latin1").toString("base64"), end: Buffer.from(end, "latin1").toString("base64") });
@@ -74,12 +67,14 @@ const boundsOf = ({ start, end }) => ({ start: Buffer.from(start, "latin1").toSt
 /** @param {Span} span */
 const mapRangeOf = (span) => ({ map: span.map, ...boundsOf(span) });
 
-/** @param {Change[]} drafts */
+/** @param {Change[]} drafts of one map */
 function changesOf(drafts) {
-  return byMap(drafts, ({ place }) => place.map).map(([map, ofMap]) => {
-    const changes = ofMap.map((draft) => draft.changes);
-    return { map: map || undefined, conditions: changes.flatMap(({ conditions }) => conditions), then: changes.flatMap(({ then }) => then) };
-  });
+  const [conditions, then] = /** @type {object[][]} */ ([[], []]);
+  for (const { changes } of drafts) {
+    conditions.push(...changes.conditions);
+    then.push(...changes.then);
+  }
+  return { map: drafts[0].place.map || undefined, conditions, then };
 }
 
 class Store {
@@ -108,7 +103,7 @@ class Store {
     if (places.some((place) => place.map !== map)) {
       return readOf(places, await this.#requests.read("Transactions/Get", { maps: mapKeysOf(places) }, options));
     }
-    const { revision = 0, results } = await this.#requests.read("Map/Get", { map: map || undefined, keys: places.map(({ key }) => key) }, options);
+    const { revision = 0, results } = await this.#requests.read("Map/Get", { map: map || undefined, keys: keysOf(places) }, options);
     return { revision: BigInt(revision), entries: results.map(entryIn) };
   }
 
@@ -137,9 +132,9 @@ class Store {
    * @returns {Promise<Read>}
    */
   async takeTurn(read, written, spans, options) {
-    const [reads, writes, ranges] = [keysOf(read), keysOf(written), new Map(byMap(spans, ({ map }) => map))];
+    const [reads, writes, ranges] = [byMap(read), byMap(written), byMap(spans)];
     const names = new Set([...reads.keys(), ...writes.keys(), ...ranges.keys()]);
-    const maps = Array.from(names, (map) => ({ map, read: reads.get(map), written: writes.get(map), ranges: ranges.get(map)?.map(boundsOf) }));
+    const maps = Array.from(names, (map) => ({ map, read: keysOf(reads.get(map)), written: keysOf(writes.get(map)), ranges: ranges.get(map)?.map(boundsOf) }));
     try {
       return readOf(read, await this.#calls.readAnew("Turns/Take", (send) => this.#take(send, maps), options));
     } catch (error) {
@@ -171,8 +166,9 @@ class Store {
    */
   async commit(drafts, conditions, options) {
     const ranges = conditions.map(({ span, keys, revision, countOnly }) => ({ ...mapRangeOf(span), keys, revision: `${revision}`, countOnly }));
+    const maps = Array.from(Map.groupBy(drafts, ({ place }) => place.map).values(), changesOf);
     const [method, further] = ranges.length > 0 ? ["RangeTransactions/Commit", { ranges }] : ["Transactions/Commit", {}];
-    const { succeeded = false } = await this.#requests.write(method, { maps: changesOf(drafts), turn: this.#turn, ...further }, options);
+    const { succeeded = false } = await this.#requests.write(method, { maps, turn: this.#turn, ...further }, options);
     this.#turn = undefined;
     return /** @type {boolean} */ (succeeded);
   }
@@ -190,7 +186,7 @@ class Store {
    */
   async commitInMap(drafts, options) {
     if (this.#hasTurn) return { succeeded: await this.commit(drafts, [], options) };
-    const message = { ...changesOf(drafts)[0], otherwise: drafts.map(({ place }) => ({ get: place.key })) };
+    const message = Object.assign(changesOf(drafts), { otherwise: drafts.map(({ place }) => ({ get: place.key })) });
     const { succeeded = false, revision = 0, results } = await this.#calls.write("Map/Txn", message, options);
     return { succeeded, found: succeeded ? undefined : { revision: BigInt(revision), entries: results.map(entryIn) } };
   }

@@ -58,8 +58,7 @@ async function* pagesOf(state, query, pageKeys) {
 
 /** @param {State} state @param {Query} query */
 async function allKeys(state, query) {
-  const pages = [];
-  for await (const page of pagesOf(state, { ...query, keysOnly: true }, Infinity)) pages.push(page);
+  const pages = await Array.fromAsync(pagesOf(state, { ...query, keysOnly: true }, Infinity));
   return pages.flat().map(([key]) => key);
 }
 

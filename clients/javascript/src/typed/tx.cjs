@@ -322,11 +322,7 @@ class Transaction {
           yield decode(value);
         }
       },
-      all: (decode) => inRange(async (state) => {
-        const items = [];
-        for await (const entry of listRange(state, coding, query, Infinity)) items.push(decode(entry));
-        return items;
-      }),
+      all: (decode) => inRange(async (state) => (await Array.fromAsync(listRange(state, coding, query, Infinity))).map(decode)),
     };
     return new Scan(source, pick);
   }

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as nextRound, setTimeout as sleep } from "node:timers/promises";
 import { Turns } from "../../src/turns.cjs";
-import { Limit, Room } from "../../src/waiting.cjs";
+import { Limit, Semaphore } from "../../src/waiting.cjs";
 
 const endless = () => new Limit(Infinity, "stop");
 
@@ -28,7 +28,7 @@ async function answerFor(turns, ms) {
 
 /** The processor time to let 500 in from a queue of this length: the least of several tries. @param {number} length */
 function microsToEnter(length) {
-  const room = new Room(0);
+  const room = new Semaphore(0);
   const limit = endless();
   for (let count = 0; count < length; count++) void room.take(1, limit);
   return Math.min(...Array.from({ length: 8 }, () => {
@@ -45,7 +45,7 @@ test("a turn costs the same, however many calls wait", () => {
 });
 
 test("calls get their turn in order, without those that left", async () => {
-  const room = new Room(0);
+  const room = new Semaphore(0);
   const limits = [endless(), endless(), endless(), endless()];
   const entered = [];
   const calls = limits.map((limit, at) => room.take(1, limit).then(() => entered.push(at), () => {}));

@@ -33,7 +33,7 @@ declare class Attempt {
         drafts: import("./draft.cjs").Draft[];
     }>;
     /**
-     * Like `run`, for a synchronous function whose keys are read already. The function itself has to finish their slots.
+     * Like `run`, for a synchronous function whose keys are read already. It finishes the slots whose values it may have changed in place.
      * @template R
      * @param {Located[]} keys
      * @param {(slots: Slot[]) => R} change
