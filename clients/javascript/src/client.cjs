@@ -49,7 +49,7 @@ const { Watching } = require("./watching.cjs");
  * @property {string | Uint8Array} [certificate] The certificate of this client, in PEM.
  * @property {string | Uint8Array} [key] The private key of that certificate, in PEM.
  * @property {string} [token] The token of a user, instead of a certificate.
- * @property {string} [tokenFile] The path of a file with that token. The client reads it again for each new connection.
+ * @property {string} [tokenFile] The path of a file with that token, in UTF-8. The client reads it again for each new connection.
  */
 
 /**

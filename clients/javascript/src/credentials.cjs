@@ -8,7 +8,6 @@ const { unlessFailing } = require("./errors.cjs");
 const { readToken, secureContext } = require("./tls.cjs");
 
 /** @typedef {{ context: import("node:tls").SecureContext, token: string }} Security */
-/** @typedef {string | Uint8Array | undefined} Pem */
 
 /** The files that bytes came from. Programs copy and combine the results of `readCertificates`, so the bytes carry this. @type {WeakMap<object, string>} */
 const paths = new WeakMap();
@@ -36,14 +35,11 @@ function namesIn(folder) {
   }
 }
 
-/** PowerShell writes UTF-16, with a byte-order mark. @param {string} path */
-function readTokenFile(path) {
-  const bytes = readFile(path);
-  return readToken(new TextDecoder(bytes[0] === 0xff && bytes[1] === 0xfe ? "utf-16le" : "utf-8").decode(bytes));
-}
+/** Decodes UTF-8, without the byte-order mark that some editors write. @param {string | Uint8Array} data */
+const textOf = (data) => (typeof data === "string" ? data : new TextDecoder().decode(data));
 
-/** @param {Pem} pem */
-const text = (pem) => (pem === undefined || typeof pem === "string" ? pem : Buffer.from(pem).toString());
+/** @param {string} path */
+const readTokenFile = (path) => readToken(textOf(readFile(path)), `the token in ${path}, read as UTF-8,`);
 
 class Secrets {
   /** The CA, the certificate and the key. */
@@ -65,7 +61,7 @@ class Secrets {
   /** @param {import("./client.cjs").Credentials} given */
   constructor({ ca, certificate, key, token, tokenFile }) {
     if (token !== undefined && tokenFile !== undefined) throw new Error("both token and tokenFile are given: leave out one of them");
-    this.#texts = [ca, certificate, key].map(text);
+    this.#texts = [ca, certificate, key].map((pem) => (pem === undefined ? undefined : textOf(pem)));
     this.#paths = [ca, certificate, key].map((pem) => (typeof pem === "object" ? paths.get(pem) : undefined));
     this.#tokenFile = tokenFile === undefined ? undefined : resolve(tokenFile);
     const context = secureContext(this.#texts);
@@ -86,7 +82,7 @@ class Secrets {
   }
 
   #renewedContext() {
-    const texts = this.#paths.map((path, at) => (path ? readFileSync(path, "utf8") : this.#texts[at]));
+    const texts = this.#paths.map((path, at) => (path ? textOf(readFileSync(path)) : this.#texts[at]));
     if (texts.every((text, at) => text === this.#texts[at])) return undefined;
     const context = secureContext(texts);
     this.#texts = texts;

@@ -12,13 +12,13 @@ function secureContext([ca = "", certificate, key]) {
   return createSecureContext({ ca: readCertificates(ca, "CA certificate"), ...identity, minVersion: "TLSv1.3" });
 }
 
-/** @param {string} text */
-function readToken(text) {
+/** @param {string} text @param {string} [what] for the error */
+function readToken(text, what = "the token") {
   // In a file that `raftmap token` wrote, its hash follows on a line of its own.
   const [token] = text.trim().split(/\s*\n/);
   // The message leaves out the text, which may be a secret.
   if (!/^raftmap~[^~\s]+~[\w-]+$/.test(token)) {
-    throw new Error("the token does not have the form raftmap~NAME~SECRET, as `raftmap token` prints it");
+    throw new Error(`${what} does not have the form raftmap~NAME~SECRET, as \`raftmap token\` prints it`);
   }
   return token;
 }

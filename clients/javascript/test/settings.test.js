@@ -68,11 +68,12 @@ test("the variables of the command line work here", async () => {
     { RAFTMAP_ENDPOINTS, RAFTMAP_CA, RAFTMAP_CERT: inFolder("app.pem"), RAFTMAP_KEY: inFolder("app.key"), RAFTMAP_INSECURE: "no" },
     { RAFTMAP_ENDPOINTS, RAFTMAP_CERTS: secure.certs, RAFTMAP_TOKEN: token },
     { RAFTMAP_ENDPOINTS, RAFTMAP_CA, RAFTMAP_TOKEN_FILE: inFolder("till.token") },
-    { RAFTMAP_ENDPOINTS, RAFTMAP_CA, RAFTMAP_TOKEN_FILE: inFolder("utf-16.token") },
     insecure.environment,
   ]) {
     assert.ok(await withVariables(variables, (client) => client.put("orders/1", "tea")), JSON.stringify(variables));
   }
+  const RAFTMAP_TOKEN_FILE = inFolder("utf-16.token");
+  await assert.rejects(withVariables({ RAFTMAP_ENDPOINTS, RAFTMAP_CA, RAFTMAP_TOKEN_FILE }, () => {}), /utf-16.token, read as UTF-8, does not have the form/);
   const RAFTMAP_CERTS = secure.certs;
   await assert.rejects(withVariables({ RAFTMAP_ENDPOINTS, RAFTMAP_CERTS, RAFTMAP_AS: "ann" }, () => {}), /certificates for: app, client$/);
 });

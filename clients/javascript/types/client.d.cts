@@ -45,7 +45,7 @@ export type Credentials = {
      */
     token?: string;
     /**
-     * The path of a file with that token. The client reads it again for each new connection.
+     * The path of a file with that token, in UTF-8. The client reads it again for each new connection.
      */
     tokenFile?: string;
 };

@@ -4,7 +4,6 @@ export type Security = {
     context: import("node:tls").SecureContext;
     token: string;
 };
-export type Pem = string | Uint8Array | undefined;
 /** @param {string} path @param {string} [folder] where other certificates may be @returns {Uint8Array} */
 declare function readFile(path: string, folder?: string): Uint8Array;
 declare class Secrets {

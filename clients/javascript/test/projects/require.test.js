@@ -19,6 +19,16 @@ test("typed maps know the objects of a test, which has classes of its own", asyn
   client.close();
 });
 
+test("updates and transactions find the built-ins of Node.js 26 in the sandbox", async () => {
+  const client = new raftmap.Client("127.0.0.1:1", { timeoutMs: 50 });
+  const [users, options] = [client.typed("users"), { signal: new AbortController().signal }];
+  await expect(users.update("ann", () => 1, options)).rejects.toBeInstanceOf(raftmap.NotApplied);
+  await expect(users.transact(["ann"], () => {})).rejects.toBeInstanceOf(raftmap.NotApplied);
+  await expect(client.transact((tx) => tx.set(users, "ann", 1))).rejects.toBeInstanceOf(raftmap.NotApplied);
+  expect(await client.transact((tx) => tx.keys(users, { limit: 0 }))).toEqual([]);
+  client.close();
+});
+
 test("replaced timers do not stop calls", async () => {
   jest.useFakeTimers();
   const client = new raftmap.Client("127.0.0.1:1", { timeoutMs: 50 });
