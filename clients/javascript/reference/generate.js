@@ -9,7 +9,7 @@ import { Application, Comment, DeclarationReflection, LogLevel, ReferenceReflect
 /** @typedef {import("typedoc").SomeType} Type */
 
 const INTRODUCTION = `<!-- Generated from the declarations. To renew it, run in clients/javascript: \
-npm ci && npx tsc && npm ci --prefix reference && node reference/generate.js > ../../docs/javascript-reference.md -->
+npm ci && ./declarations && npm ci --prefix reference && node reference/generate.js > ../../docs/javascript-reference.md -->
 # JavaScript reference
 
 The [guide](javascript.md) has examples. Import everything from \`raftmap\`, except \`testServer\` and \`TestServer\`, which are in \
