@@ -96,7 +96,7 @@ class Failed extends Error {
   /**
    * The server says why not.
    * @param {string} server
-   * @param {import("./protocol.cjs").Failure} failure
+   * @param {import("./network/protocol.cjs").Failure} failure
    */
   static refused(server, { reason, isNotApplied, code, field, limit, retryAfterMs }) {
     return new Failed(reason, {

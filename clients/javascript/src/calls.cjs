@@ -229,7 +229,7 @@ class Calls {
    */
   watcher() {
     const runner = this.#runner;
-    /** @type {import("./connection.cjs").Connection | undefined} */
+    /** @type {import("./network/connection.cjs").Connection | undefined} */
     let connection;
     return async (message, options) => {
       let isSlow = false;

@@ -5,24 +5,24 @@
 const process = require("node:process");
 const { kindOf, refuseMore, requireArray, requireInteger, requireOptions, withoutIndex } = require("./arguments.cjs");
 const { Calls } = require("./calls.cjs");
-const { Secrets } = require("./credentials.cjs");
 const { CALL_OPTIONS, READ_OPTIONS, entryIn, freshness, hasRevision, keyMessage, put, putMessage, rangeMessage } = require("./data.cjs");
-const { readEndpoints } = require("./endpoints.cjs");
 const { readVariables } = require("./environment.cjs");
 const { reveal } = require("./isolation.cjs");
 const { withJson } = require("./json.cjs");
 const { take } = require("./lock.cjs");
-const { Mirror } = require("./mirror.cjs");
+const { Secrets } = require("./network/credentials.cjs");
+const { readEndpoints } = require("./network/endpoints.cjs");
 const { refuseInTransactions } = require("./outside.cjs");
 const { Runner } = require("./runner.cjs");
 const { Scan, scanOf } = require("./scan.cjs");
 const { run, runWhenTrue } = require("./transaction.cjs");
 const { Coding } = require("./typed/coding.cjs");
-const { TypedMap } = require("./typed/map.cjs");
 const { refuseNested } = require("./typed/draft.cjs");
+const { TypedMap } = require("./typed/map.cjs");
 const { transactMaps } = require("./typed/tx.cjs");
-const { Watch } = require("./watch.cjs");
-const { Watching } = require("./watching.cjs");
+const { Mirror } = require("./watch/mirror.cjs");
+const { Watch } = require("./watch/watch.cjs");
+const { Watching } = require("./watch/watching.cjs");
 
 /** @typedef {import("./data.cjs").Data} Data */
 /** @typedef {import("./data.cjs").Entry} Entry */

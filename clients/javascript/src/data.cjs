@@ -4,7 +4,7 @@
 
 const { BOUNDS, isRange, isRecord, kindOf, positive, refuseMore, requireInteger, requireOptions, withoutIndex } = require("./arguments.cjs");
 const { dataJson, number } = require("./json.cjs");
-const { SEES_OWN_WRITES } = require("./home.cjs");
+const { SEES_OWN_WRITES } = require("./network/home.cjs");
 
 /**
  * A key or a value: text, which is stored as UTF-8, or bytes.

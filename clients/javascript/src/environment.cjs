@@ -4,8 +4,8 @@
 
 const { join } = require("node:path");
 const { kindOf, refuseMore } = require("./arguments.cjs");
-const { readFile } = require("./credentials.cjs");
-const { readToken } = require("./tls.cjs");
+const { readFile } = require("./network/credentials.cjs");
+const { readToken } = require("./network/tls.cjs");
 
 /**
  * Reads `ca.pem`, `NAME.pem` and `NAME.key` from a folder that `raftmap certs` has written. A client that gets these reads the files again

@@ -2,40 +2,15 @@
 // The client of raftmap for Node.js. It is written for `require`, which all of Node.js, Jest and the bundlers have; index.js is for `import`.
 // Both load the same classes. Timers are those of Node.js, also where Jest has replaced the global ones.
 //
-//   client.cjs       the calls
+//   client.cjs       the public calls, with scan.cjs, lock.cjs and transaction.cjs
 //   typed/           typed maps and their transactions, which use these calls
-//   arguments.cjs    arguments in the wrong place
-//   data.cjs         keys, values, conditions and operations
-//   scan.cjs         scans
-//   mirror.cjs       copies in memory
-//   cluster-time.cjs the time by which their entries expire
-//   lock.cjs         locks and elections
-//   transaction.cjs  transactions, which can wait
-//   outside.cjs      calls that leave a transaction
-//   errors.cjs       errors
-//   json.cjs         results in JSON
-//   isolation.cjs    keeps tests from real clusters
-//   environment.cjs, endpoints.cjs, credentials.cjs, tls.cjs   settings
+//   watch/           watches and mirrors
+//   calls.cjs        the requests to one map, with ranges.cjs and loop.cjs for scans, and sessions.cjs for writes
+//   runner.cjs       retries a request as attempts.cjs decides, after throttle.cjs has admitted it
+//   network/         finds the servers, keeps the connections, and speaks the Connect protocol
+//   testing/         temporary servers; isolation.cjs keeps tests from real clusters
 //
-// What decides has no clock and no sockets:
-//   attempts.cjs     what follows from a failed attempt
-//   session.cjs      the tags that make a write safe to repeat
-//   servers.cjs      which servers to connect to, and which one to ask
-//   watch.cjs        what a watch knows, and where it goes on
-//
-// What acts:
-//   calls.cjs        the calls to one map
-//   runner.cjs       makes attempts
-//   ranges.cjs       opens scans and counts
-//   loop.cjs         a scan that runs at the pace of its caller
-//   watching.cjs     a watch that runs
-//   sessions.cjs     opens sessions
-//   network.cjs      keeps connections
-//   connection.cjs, responses.cjs, protocol.cjs   HTTP/2 and the Connect protocol
-//   pipeline.cjs     sends the calls of one turn of the event loop together
-//   turns.cjs        lets a limited number of calls run
-//   patience.cjs     ends the calls that wait in vain
-//   waiting.cjs      time limits and queues
+// The other files check arguments, convert data, and wait.
 
 "use strict";
 
@@ -65,12 +40,12 @@ const { outsideTransaction } = require("./outside.cjs");
 /** @typedef {import("./data.cjs").Operation} Operation */
 /** @typedef {import("./lock.cjs").Lock} Lock */
 /** @typedef {import("./lock.cjs").LockOptions} LockOptions */
-/** @typedef {import("./mirror.cjs").Mirror} Mirror */
+/** @typedef {import("./watch/mirror.cjs").Mirror} Mirror */
 /** @template [Item=Entry] @typedef {import("./scan.cjs").Scan<Item>} Scan */
-/** @typedef {import("./watching.cjs").Watching} Watching */
-/** @typedef {import("./watch.cjs").Change} Change */
-/** @typedef {import("./watch.cjs").ChangeKind} ChangeKind */
-/** @typedef {import("./watch.cjs").Changes} Changes */
+/** @typedef {import("./watch/watching.cjs").Watching} Watching */
+/** @typedef {import("./watch/watch.cjs").Change} Change */
+/** @typedef {import("./watch/watch.cjs").ChangeKind} ChangeKind */
+/** @typedef {import("./watch/watch.cjs").Changes} Changes */
 /** @template V @typedef {import("./typed/coding.cjs").Codec<V>} Codec */
 /** @template K @typedef {import("./typed/coding.cjs").KeyRange<K>} KeyRange */
 /** @template V @typedef {import("./typed/coding.cjs").TypedOptions<V>} TypedOptions */

@@ -6,8 +6,8 @@
 
 const process = require("node:process");
 const { getEnvironmentData, setEnvironmentData } = require("node:worker_threads");
-const { hostAndPort, normalize } = require("./endpoints.cjs");
 const { unlessFailing } = require("./errors.cjs");
+const { hostAndPort, normalize } = require("./network/endpoints.cjs");
 
 /** Has the isolations for child processes, in JSON. */
 const VARIABLE = "RAFTMAP_ISOLATION";

@@ -15,7 +15,7 @@ const COUNT_RESTARTS_MAX = 3;
 const READ = { isWrite: false, bytes: 0 };
 
 /** @typedef {import("./client.cjs").CallOptions} CallOptions */
-/** @typedef {import("./connection.cjs").Connection} Connection */
+/** @typedef {import("./network/connection.cjs").Connection} Connection */
 /** @typedef {import("./runner.cjs").Call} Call */
 /** @typedef {import("./runner.cjs").Message} Message */
 /**

@@ -7,16 +7,16 @@ const { performance } = require("node:perf_hooks");
 const { Attempts, Failed } = require("./attempts.cjs");
 const { refusalFor } = require("./isolation.cjs");
 const { List } = require("./list.cjs");
-const { Network } = require("./network.cjs");
+const { Network } = require("./network/network.cjs");
 const { Sessions } = require("./sessions.cjs");
-const { Turns } = require("./turns.cjs");
+const { Turns } = require("./throttle.cjs");
 const { KeyQueues } = require("./typed/key-queues.cjs");
 const { Limit, stopOnAbort } = require("./waiting.cjs");
 
 const CLOSED = new Failed("the client is closed", { next: "end" });
 
 /** @typedef {import("./typed/store.cjs").RequestOptions} RequestOptions */
-/** @typedef {import("./connection.cjs").Connection} Connection */
+/** @typedef {import("./network/connection.cjs").Connection} Connection */
 /**
  * A request of map.proto in JSON. With `waitMs`, the server can take so long to answer. With `text`, it is already encoded.
  * @typedef {{ consistency?: string, minRevision?: string, waitMs?: number, text?: string, [field: string]: unknown }} Message
@@ -71,7 +71,7 @@ class Runner {
 
   /**
    * @param {string[]} endpoints
-   * @param {{ credentials: import("./credentials.cjs").Secrets | undefined, discover: boolean, timeoutMs: number,
+   * @param {{ credentials: import("./network/credentials.cjs").Secrets | undefined, discover: boolean, timeoutMs: number,
    *   attemptTimeoutMs: number }} options
    */
   constructor(endpoints, { credentials, discover, timeoutMs, attemptTimeoutMs }) {

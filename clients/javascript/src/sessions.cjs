@@ -19,7 +19,7 @@ class Sessions {
   #opening;
   #writeEnded = new Changes();
 
-  /** @param {import("./network.cjs").Network} network */
+  /** @param {import("./network/network.cjs").Network} network */
   constructor(network) {
     this.#network = network;
   }

@@ -54,9 +54,9 @@ declare class Failed extends Error {
     /**
      * The server says why not.
      * @param {string} server
-     * @param {import("./protocol.cjs").Failure} failure
+     * @param {import("./network/protocol.cjs").Failure} failure
      */
-    static refused(server: string, { reason, isNotApplied, code, field, limit, retryAfterMs }: import("./protocol.cjs").Failure): Failed;
+    static refused(server: string, { reason, isNotApplied, code, field, limit, retryAfterMs }: import("./network/protocol.cjs").Failure): Failed;
 }
 /** Whether a write has waited in vain for the end of another client's turn. @param {{ code: string, field: string }} facts */
 declare const wasHeld: ({ code, field }: {

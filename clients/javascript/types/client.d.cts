@@ -1,8 +1,8 @@
 export { Client };
-import { Mirror } from "./mirror.cjs";
 import { Scan, scanOf } from "./scan.cjs";
 import { TypedMap } from "./typed/map.cjs";
-import { Watching } from "./watching.cjs";
+import { Mirror } from "./watch/mirror.cjs";
+import { Watching } from "./watch/watching.cjs";
 export type Data = import("./data.cjs").Data;
 export type Entry = import("./data.cjs").Entry;
 export type Condition = import("./data.cjs").Condition;

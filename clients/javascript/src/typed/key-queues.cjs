@@ -7,8 +7,8 @@
 
 const { Failed } = require("../attempts.cjs");
 const { List } = require("../list.cjs");
-const { Patience } = require("../patience.cjs");
 const { Limit, stopOnAbort } = require("../waiting.cjs");
+const { Patience } = require("../watchdog.cjs");
 
 /** @typedef {import("./draft.cjs").Place} Place */
 /** What a call does with a key. @typedef {{ place: Place, reads: boolean, writes: boolean }} Use */

@@ -4,7 +4,7 @@
 
 const { BOUNDS, kindOf, positive, refuseMore, requireArray, requireFunction, requireOptions } = require("../arguments.cjs");
 const { CALL_OPTIONS, READ_OPTIONS, absent, extend, keyMessage, present, put, rangeMessage } = require("../data.cjs");
-const { SEES_OWN_WRITES } = require("../home.cjs");
+const { SEES_OWN_WRITES } = require("../network/home.cjs");
 const { refuseInTransactions } = require("../outside.cjs");
 const { Scan } = require("../scan.cjs");
 const { Batch } = require("./batch.cjs");

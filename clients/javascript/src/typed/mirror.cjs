@@ -18,7 +18,7 @@ class TypedMirror {
   #mirror;
   #coding;
 
-  /** @param {import("../mirror.cjs").Mirror} mirror @param {import("./coding.cjs").Coding<K, V>} coding */
+  /** @param {import("../watch/mirror.cjs").Mirror} mirror @param {import("./coding.cjs").Coding<K, V>} coding */
   constructor(mirror, coding) {
     this.#mirror = mirror;
     this.#coding = coding;

@@ -42,13 +42,13 @@ const { DecodeError } = require("../errors.cjs");
 /**
  * What changed since the last time.
  * @template K, V
- * @typedef {Omit<import("../watch.cjs").Changes, "changes"> & OwnTypedChanges<K, V>} TypedChanges
+ * @typedef {Omit<import("../watch/watch.cjs").Changes, "changes"> & OwnTypedChanges<K, V>} TypedChanges
  */
 
 /**
  * @template K, V
  * @param {import("./coding.cjs").Coding<K, V>} coding
- * @param {import("../watch.cjs").Change} change
+ * @param {import("../watch/watch.cjs").Change} change
  * @returns {TypedChange<K, V>}
  */
 function decodeChange(coding, change) {
@@ -80,7 +80,7 @@ class TypedWatch {
   #watching;
   #coding;
 
-  /** @param {import("../watching.cjs").Watching} watching @param {import("./coding.cjs").Coding<K, V>} coding */
+  /** @param {import("../watch/watching.cjs").Watching} watching @param {import("./coding.cjs").Coding<K, V>} coding */
   constructor(watching, coding) {
     this.#watching = watching;
     this.#coding = coding;

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Entry, extend, put, putMessage, rangeMessage } from "../../src/data.cjs";
-import { readToken } from "../../src/tls.cjs";
+import { readToken } from "../../src/network/tls.cjs";
 
 test("misspelled options are refused, not ignored", () => {
   assert.throws(() => extend("lock", { ttl: 5000 }), /no option ttl, only ttlMs/);

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { URL } from "node:url";
-import { ABSENT, Home } from "../../src/home.cjs";
+import { ABSENT, Home } from "../../src/network/home.cjs";
 
 const { cases } = JSON.parse(readFileSync(new URL("../../../../crates/client/tests/affinity.json", import.meta.url), "utf8"));
 

@@ -9,7 +9,7 @@ import process from "node:process";
 import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 import { promisify } from "node:util";
-import { Lookups } from "../../src/lookup.cjs";
+import { Lookups } from "../../src/network/lookup.cjs";
 
 test("on Windows, a name in the hosts file needs no name server", async (context) => {
   const root = mkdtempSync(join(tmpdir(), "raftmap-windows-"));

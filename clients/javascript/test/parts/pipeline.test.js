@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { EventEmitter } from "node:events";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { Pipelines } from "../../src/pipeline.cjs";
-import { envelope } from "../../src/protocol.cjs";
+import { Pipelines } from "../../src/network/pipeline.cjs";
+import { envelope } from "../../src/network/protocol.cjs";
 import { Limit } from "../../src/waiting.cjs";
 
 class Stream extends EventEmitter {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Envelopes, envelope, failureIn } from "../../src/protocol.cjs";
+import { Envelopes, envelope, failureIn } from "../../src/network/protocol.cjs";
 
 test("the messages of a stream are read from whatever pieces arrive", () => {
   const end = envelope('{"error":1}');

@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Failed } from "../../src/attempts.cjs";
-import { Servers } from "../../src/servers.cjs";
+import { Servers } from "../../src/network/servers.cjs";
 
 /** A response to `Members`, in which the leader has a star. */
 const members = (term, membershipIndex, addresses) => ({

@@ -2,7 +2,7 @@ import assert from "node:assert/strict";
 import { readFileSync } from "node:fs";
 import { test } from "node:test";
 import { rangeMessage } from "../../src/data.cjs";
-import { hostAndPort, readEndpoints } from "../../src/endpoints.cjs";
+import { hostAndPort, readEndpoints } from "../../src/network/endpoints.cjs";
 import { readVariables } from "../../src/environment.cjs";
 
 test("lists of endpoints are read as people write them", () => {

@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { Watch } from "../../src/watch.cjs";
+import { Watch } from "../../src/watch/watch.cjs";
 
 const base64 = (text) => Buffer.from(text).toString("base64");
 const put = (key, revision) => ({ revision, cause: "PUT", entry: { key: base64(key), revision } });

@@ -11,8 +11,8 @@ export { TypedMirror };
  */
 declare class TypedMirror<K, V> {
     #private;
-    /** @param {import("../mirror.cjs").Mirror} mirror @param {import("./coding.cjs").Coding<K, V>} coding */
-    constructor(mirror: import("../mirror.cjs").Mirror, coding: import("./coding.cjs").Coding<K, V>);
+    /** @param {import("../watch/mirror.cjs").Mirror} mirror @param {import("./coding.cjs").Coding<K, V>} coding */
+    constructor(mirror: import("../watch/mirror.cjs").Mirror, coding: import("./coding.cjs").Coding<K, V>);
     /** Returns the value of a key, or `undefined` if the key does not exist. @param {K} key @returns {V | undefined} */
     get(key: K): V | undefined;
     /** Returns whether a key exists. @param {K} key */

@@ -45,7 +45,7 @@ export type OwnTypedChanges<K, V> = {
      */
     changes: TypedChange<K, V>[];
 };
-export type TypedChanges<K, V> = Omit<import("../watch.cjs").Changes, "changes"> & OwnTypedChanges<K, V>;
+export type TypedChanges<K, V> = Omit<import("../watch/watch.cjs").Changes, "changes"> & OwnTypedChanges<K, V>;
 /**
  * The changes of a typed map, for `for await`. If no server answers in time, the loop ends with `NotApplied`. Another loop over the same
  * watch continues where it was. A signal, or closing the client, ends the loop without an error.
@@ -53,8 +53,8 @@ export type TypedChanges<K, V> = Omit<import("../watch.cjs").Changes, "changes">
  */
 declare class TypedWatch<K, V> {
     #private;
-    /** @param {import("../watching.cjs").Watching} watching @param {import("./coding.cjs").Coding<K, V>} coding */
-    constructor(watching: import("../watching.cjs").Watching, coding: import("./coding.cjs").Coding<K, V>);
+    /** @param {import("../watch/watching.cjs").Watching} watching @param {import("./coding.cjs").Coding<K, V>} coding */
+    constructor(watching: import("../watch/watching.cjs").Watching, coding: import("./coding.cjs").Coding<K, V>);
     /** Nothing is missing up to this revision. It also rises while nothing changes. */
     get revision(): bigint;
     /** Waits for the next batch of changes. @returns {Promise<IteratorResult<TypedChanges<K, V>, void>>} */

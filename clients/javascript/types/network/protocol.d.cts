@@ -39,8 +39,8 @@ declare function failureOf({ reason, outcome, code, field, limit, retryAfterMs }
     limit?: string;
     retryAfterMs?: number;
 }): Failure;
-/** A message as it stands in a stream. @param {string} text @returns {import("./data.cjs").Bytes} */
-declare function envelope(text: string): import("./data.cjs").Bytes;
+/** A message as it stands in a stream. @param {string} text @returns {import("../data.cjs").Bytes} */
+declare function envelope(text: string): import("../data.cjs").Bytes;
 /** Reads the messages of a stream, whatever pieces they arrive in. */
 declare class Envelopes {
     #private;

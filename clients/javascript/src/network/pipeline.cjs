@@ -19,7 +19,7 @@ const IDLE_STREAMS_MAX = 8;
 const FIELDS = { "Map/Get": "get", "Map/Put": "put", "Map/Delete": "delete", "Map/Txn": "txn" };
 
 /** @typedef {import("node:http2").ClientHttp2Stream} Stream */
-/** @typedef {import("./waiting.cjs").Limit} Limit */
+/** @typedef {import("../waiting.cjs").Limit} Limit */
 /**
  * The response to a call, or `Failure` in JSON. Nothing if the server did not run the call, which then needs a request of its own.
  * @typedef {{ response?: any, failure?: any } | undefined} Outcome

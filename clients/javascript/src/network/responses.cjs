@@ -3,10 +3,10 @@
 "use strict";
 
 const { NGHTTP2_CANCEL } = require("node:http2").constants;
-const { Failed } = require("./attempts.cjs");
-const { parseJson } = require("./json.cjs");
+const { Failed } = require("../attempts.cjs");
+const { parseJson } = require("../json.cjs");
+const { Changes } = require("../waiting.cjs");
 const { Envelopes, envelope } = require("./protocol.cjs");
-const { Changes } = require("./waiting.cjs");
 
 class Responses {
   #stream;

@@ -2,8 +2,8 @@
 
 "use strict";
 
-const { Patience } = require("./patience.cjs");
 const { Semaphore } = require("./waiting.cjs");
+const { Patience } = require("./watchdog.cjs");
 
 // What one client sends at the same time is limited, because all others wait for it.
 const BYTES_MAX = 8 << 20;

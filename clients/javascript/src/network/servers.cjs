@@ -2,7 +2,7 @@
 
 "use strict";
 
-const { Failed } = require("./attempts.cjs");
+const { Failed } = require("../attempts.cjs");
 const { normalize } = require("./endpoints.cjs");
 const { HEADER } = require("./home.cjs");
 

@@ -4,19 +4,19 @@
 
 const process = require("node:process");
 const { setTimeout: sleep } = require("node:timers/promises");
-const { refuseMore, withoutIndex } = require("./arguments.cjs");
+const { refuseMore, withoutIndex } = require("../arguments.cjs");
+const { toBytes } = require("../data.cjs");
+const { RaftmapError } = require("../errors.cjs");
+const { isOtherCluster } = require("../network/servers.cjs");
+const { Changes } = require("../waiting.cjs");
 const { ClusterTime } = require("./cluster-time.cjs");
-const { toBytes } = require("./data.cjs");
-const { RaftmapError } = require("./errors.cjs");
-const { isOtherCluster } = require("./servers.cjs");
-const { Changes } = require("./waiting.cjs");
 const { Watching } = require("./watching.cjs");
 
 const PAUSE_MS = 500; // after an error, because a refusal returns at once
 
-/** @typedef {import("./data.cjs").Data} Data */
-/** @typedef {import("./data.cjs").Entry} Entry */
-/** @typedef {import("./watching.cjs").Watcher & Pick<import("./typed/store.cjs").Requests, "answer" | "readCluster">} Requests */
+/** @typedef {import("../data.cjs").Data} Data */
+/** @typedef {import("../data.cjs").Entry} Entry */
+/** @typedef {import("./watching.cjs").Watcher & Pick<import("../typed/store.cjs").Requests, "answer" | "readCluster">} Requests */
 
 /** Whether servers refuse the client, rather than being out of reach. @param {unknown} error */
 function isRefusal(error) {

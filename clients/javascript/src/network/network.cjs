@@ -5,12 +5,12 @@
 const { performance } = require("node:perf_hooks");
 const process = require("node:process");
 const { clearTimeout, setTimeout } = require("node:timers");
-const { Failed } = require("./attempts.cjs");
+const { Failed } = require("../attempts.cjs");
+const { Changes } = require("../waiting.cjs");
 const { Connection } = require("./connection.cjs");
 const { HEADER, Home } = require("./home.cjs");
 const { Lookups } = require("./lookup.cjs");
 const { Servers, refuseOldServer } = require("./servers.cjs");
-const { Changes } = require("./waiting.cjs");
 
 const CONNECT_TIMEOUT_MS = 2000;
 const REFRESH_TIMEOUT_MS = 1000;
@@ -82,7 +82,7 @@ class Network {
   /**
    * A connection to the server to ask. Waits until there is one.
    * @param {boolean} isAnyRight whether it need not be the leader
-   * @param {import("./waiting.cjs").Limit} limit
+   * @param {import("../waiting.cjs").Limit} limit
    */
   async pick(isAnyRight, limit) {
     const open = this.pickOpen(isAnyRight);
@@ -102,7 +102,7 @@ class Network {
     return server && this.#connections.get(server);
   }
 
-  /** @param {boolean} isAnyRight @param {import("./waiting.cjs").Limit} limit */
+  /** @param {boolean} isAnyRight @param {import("../waiting.cjs").Limit} limit */
   async #waitForOpen(isAnyRight, limit) {
     const since = performance.now();
     for (;;) {

@@ -5,7 +5,7 @@ export type Polled = {
     isSlow: boolean;
 };
 export type Watcher = {
-    watcher: () => (message: any, options: import("./client.cjs").CallOptions) => Promise<Polled>;
+    watcher: () => (message: any, options: import("../client.cjs").CallOptions) => Promise<Polled>;
     isClosed: boolean;
 };
 /** @typedef {import("./watch.cjs").Changes} Changes */
@@ -13,7 +13,7 @@ export type Watcher = {
 /**
  * What a watch uses of `Calls`.
  * @typedef {object} Watcher
- * @property {() => (message: any, options: import("./client.cjs").CallOptions) => Promise<Polled>} watcher
+ * @property {() => (message: any, options: import("../client.cjs").CallOptions) => Promise<Polled>} watcher
  * @property {boolean} isClosed
  */
 /**

@@ -1,7 +1,7 @@
 export { Mirror };
-export type Data = import("./data.cjs").Data;
-export type Entry = import("./data.cjs").Entry;
-export type Requests = import("./watching.cjs").Watcher & Pick<import("./typed/store.cjs").Requests, "answer" | "readCluster">;
+export type Data = import("../data.cjs").Data;
+export type Entry = import("../data.cjs").Entry;
+export type Requests = import("./watching.cjs").Watcher & Pick<import("../typed/store.cjs").Requests, "answer" | "readCluster">;
 /**
  * A copy of the entries under a prefix. It is kept up to date until `close()`. Until then, it keeps the process running. Reads use no
  * network, and never return an entry that has expired.

@@ -1,11 +1,11 @@
 export { Change };
 export { Watch };
-import { Entry, rangeMessage } from "./data.cjs";
+import { Entry, rangeMessage } from "../data.cjs";
 export type ChangeKind = "put" | "extended" | "deleted" | "expired";
 /** A change of one key. */
 declare class Change {
-    /** The key, as it is stored. @type {import("./data.cjs").Bytes} */
-    key: import("./data.cjs").Bytes;
+    /** The key, as it is stored. @type {import("../data.cjs").Bytes} */
+    key: import("../data.cjs").Bytes;
     /** `put` if the key was set, or existed when the watch began; `extended` if only its expiry has changed. */
     kind: ChangeKind;
     /** The entry after the change; `undefined` if the key was deleted or has expired. */
@@ -75,8 +75,8 @@ export type Page = {
  */
 declare class Watch {
     #private;
-    /** @param {import("./data.cjs").Data | import("./data.cjs").Range} range @param {{ after: bigint | number, keysOnly: boolean }} options */
-    constructor(range: import("./data.cjs").Data | import("./data.cjs").Range, { after, keysOnly }: {
+    /** @param {import("../data.cjs").Data | import("../data.cjs").Range} range @param {{ after: bigint | number, keysOnly: boolean }} options */
+    constructor(range: import("../data.cjs").Data | import("../data.cjs").Range, { after, keysOnly }: {
         after: bigint | number;
         keysOnly: boolean;
     });

@@ -6,15 +6,15 @@ const http2 = require("node:http2");
 const net = require("node:net");
 const tls = require("node:tls");
 const { clearInterval, setInterval } = require("node:timers");
-const { Failed } = require("./attempts.cjs");
+const { Failed } = require("../attempts.cjs");
+const { parseJson } = require("../json.cjs");
+const { Limit } = require("../waiting.cjs");
 const { hostAndPort, normalize } = require("./endpoints.cjs");
 const { ABSENT, HEADER } = require("./home.cjs");
-const { parseJson } = require("./json.cjs");
 const { isSilence } = require("./lookup.cjs");
 const { Pipelines } = require("./pipeline.cjs");
 const { envelope, failureIn, failureOf } = require("./protocol.cjs");
 const { Responses } = require("./responses.cjs");
-const { Limit } = require("./waiting.cjs");
 
 // A server that owes a response and sends nothing is asked for a sign of life. After this many intervals without any, it is given up.
 const CHECK_INTERVAL_MS = 400;

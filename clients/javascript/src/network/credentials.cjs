@@ -4,7 +4,7 @@
 
 const { readdirSync, readFileSync } = require("node:fs");
 const { resolve } = require("node:path");
-const { unlessFailing } = require("./errors.cjs");
+const { unlessFailing } = require("../errors.cjs");
 const { readToken, secureContext } = require("./tls.cjs");
 
 /** @typedef {{ context: import("node:tls").SecureContext, token: string }} Security */
@@ -49,7 +49,7 @@ class Secrets {
   /** @type {Security} */
   #security;
 
-  /** Nothing if connections are not to use TLS. @param {import("./client.cjs").Credentials} given */
+  /** Nothing if connections are not to use TLS. @param {import("../client.cjs").Credentials} given */
   static of(given) {
     const { ca, certificate, key, token, tokenFile } = given;
     if (ca !== undefined) return new Secrets(given);
@@ -58,7 +58,7 @@ class Secrets {
     return undefined;
   }
 
-  /** @param {import("./client.cjs").Credentials} given */
+  /** @param {import("../client.cjs").Credentials} given */
   constructor({ ca, certificate, key, token, tokenFile }) {
     if (token !== undefined && tokenFile !== undefined) throw new Error("both token and tokenFile are given: leave out one of them");
     this.#texts = [ca, certificate, key].map((pem) => (pem === undefined ? undefined : textOf(pem)));

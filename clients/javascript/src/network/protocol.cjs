@@ -87,7 +87,7 @@ function readFields(bytes) {
   return fields;
 }
 
-/** A message as it stands in a stream. @param {string} text @returns {import("./data.cjs").Bytes} */
+/** A message as it stands in a stream. @param {string} text @returns {import("../data.cjs").Bytes} */
 function envelope(text) {
   const message = Buffer.from(text);
   const prefix = Buffer.alloc(PREFIX_BYTES);

@@ -2,7 +2,7 @@
 
 "use strict";
 
-const { uptimeMs } = require("./clock.cjs");
+const { uptimeMs } = require("../clock.cjs");
 
 
 // How long a server waits for the next change. One that is cut off from the others is left soon after that.
@@ -14,7 +14,7 @@ const ATTEMPT_TIMEOUT_MAX_MS = 60_000;
 /**
  * What a watch uses of `Calls`.
  * @typedef {object} Watcher
- * @property {() => (message: any, options: import("./client.cjs").CallOptions) => Promise<Polled>} watcher
+ * @property {() => (message: any, options: import("../client.cjs").CallOptions) => Promise<Polled>} watcher
  * @property {boolean} isClosed
  */
 

@@ -6,7 +6,7 @@
 
 "use strict";
 
-const { uptimeMs } = require("./clock.cjs");
+const { uptimeMs } = require("../clock.cjs");
 
 // Milliseconds.
 const REFRESH_EVERY = 10_000; // clocks drift, and a time that runs ahead would hide keys that are renewed in time

@@ -2,8 +2,8 @@
 
 "use strict";
 
-const { Entry, rangeMessage } = require("./data.cjs");
-const { dataJson, number, withJson } = require("./json.cjs");
+const { Entry, rangeMessage } = require("../data.cjs");
+const { dataJson, number, withJson } = require("../json.cjs");
 
 /** @typedef {"put" | "extended" | "deleted" | "expired"} ChangeKind */
 
@@ -14,7 +14,7 @@ const KINDS = { PUT: "put", EXTENDED: "extended", DELETED: "deleted", EXPIRED: "
 class Change {
   /** @param {ChangeKind} kind @param {Entry} entry @param {bigint} revision */
   constructor(kind, entry, revision) {
-    /** The key, as it is stored. @type {import("./data.cjs").Bytes} */
+    /** The key, as it is stored. @type {import("../data.cjs").Bytes} */
     this.key = entry.key;
     /** `put` if the key was set, or existed when the watch began; `extended` if only its expiry has changed. */
     this.kind = kind;
@@ -62,7 +62,7 @@ class Watch {
   #resets = false;
   #timeMs = 0;
 
-  /** @param {import("./data.cjs").Data | import("./data.cjs").Range} range @param {{ after: bigint | number, keysOnly: boolean }} options */
+  /** @param {import("../data.cjs").Data | import("../data.cjs").Range} range @param {{ after: bigint | number, keysOnly: boolean }} options */
   constructor(range, { after, keysOnly }) {
     const { start, end } = rangeMessage(range);
     if (end && Buffer.compare(Buffer.from(start, "base64"), Buffer.from(end, "base64")) >= 0) throw new RangeError("no key is in this range");

@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as nextRound, setTimeout as sleep } from "node:timers/promises";
-import { Turns } from "../../src/turns.cjs";
+import { Turns } from "../../src/throttle.cjs";
 import { Limit, Semaphore } from "../../src/waiting.cjs";
 
 const endless = () => new Limit(Infinity, "stop");
