@@ -1,4 +1,7 @@
-// Decides what follows when an attempt of a call fails. No clock, no chance and no sockets: all of these are arguments.
+// Decides what follows when an attempt of a call fails. It has no sockets, and takes the time and random numbers as arguments.
+//
+// A write ends as `NotApplied` only if none of its attempts can have been applied. For example, attempt 1 loses its connection, and attempt 2
+// is refused with `DENIED`. Attempt 1 may have arrived, so the call ends with `OutcomeUnknown`.
 
 "use strict";
 
@@ -127,8 +130,8 @@ class Attempts {
   #tooSlow = 0;
   #maybeApplied = false;
   #isOutOfTime = false;
-  /** @type {Failed | undefined} */
-  #told;
+  /** The failure that the error of the call will report. @type {Failed | undefined} */
+  #reported;
 
   /** @param {{ now: number, isWrite: boolean, timeoutMs: number, attemptTimeoutMs: number }} call */
   constructor({ now, isWrite, timeoutMs, attemptTimeoutMs }) {
@@ -180,7 +183,7 @@ class Attempts {
     if (server) this.#sent += 1;
     this.#maybeApplied ||= this.#isWrite && maybeApplied;
     // What a server said, or why none was reached, tells more than that time ran out.
-    if (!this.#told || !isTimeout) this.#told = failed;
+    if (!this.#reported || !isTimeout) this.#reported = failed;
     if (next === "end") return undefined;
     // In a new session, the servers would not recognize the write, and could apply it twice.
     if (next === "new session" && this.#maybeApplied) return undefined;
@@ -204,10 +207,10 @@ class Attempts {
 
   /** What the call ends with after its last failure. */
   error() {
-    const told = this.#told ?? new Failed("the call was not tried");
-    const { next, server, code, field, limit, cause } = told.facts;
-    const gaveUp = this.#isOutOfTime && !(told.facts.isTimeout && next === "stop");
-    const reason = gaveUp ? `${told.message}; gave up after ${this.#timeoutMs} ms` : told.message;
+    const reported = this.#reported ?? new Failed("the call was not tried");
+    const { next, server, code, field, limit, cause } = reported.facts;
+    const gaveUp = this.#isOutOfTime && !(reported.facts.isTimeout && next === "stop");
+    const reason = gaveUp ? `${reported.message}; gave up after ${this.#timeoutMs} ms` : reported.message;
     const facts = { reason, code, field, limit, server, attempts: this.#sent, isFinal: next === "end", cause };
     return new (this.#maybeApplied ? OutcomeUnknown : NotApplied)(facts);
   }

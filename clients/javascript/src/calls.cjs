@@ -46,7 +46,7 @@ class Calls {
     return calls;
   }
 
-  /** The same calls, but they do not wait for their turn: a lock would be lost meanwhile. @returns {Calls} */
+  /** The same calls, but they bypass the throttle: a lock could be lost while its renewal waits there. @returns {Calls} */
   get atOnce() {
     const calls = this.inMap(this.#map);
     calls.#isAtOnce = true;

@@ -1,8 +1,10 @@
-// The clock of leases, which goes on while the machine is suspended.
+// The clock of locks and mirrors, which keeps running while the machine is suspended.
 //
-// `performance.now()` leaves out a suspension, and timers stand still meanwhile. The timeouts of calls go by it: a call that was interrupted
-// by a suspension still has the rest of its time. Only the time since the machine was started counts all of it. It is coarse, so it only
-// says how long the machine was suspended.
+// `performance.now()` and timers stand still during a suspension. That suits the timeout of a call, but a lock expires meanwhile. The
+// system's uptime includes suspensions, but is coarse, so it only supplies their length.
+//
+// For example, a lock counts as lost 10 s after its renewal, and the machine sleeps for 60 s after 2 s. When it wakes, the timer has 8 s
+// left, but this clock shows 62 s. The next check, within 100 ms, reports the loss.
 
 "use strict";
 
@@ -11,30 +13,30 @@ const process = require("node:process");
 const { performance } = require("node:perf_hooks");
 const { clearInterval, clearTimeout, setInterval, setTimeout } = require("node:timers");
 
-const LOOK_EVERY_MS = 100;
+const CHECK_EVERY_MS = 100;
 const COARSENESS_MS = process.platform === "linux" ? 20 : 1000;
 
-const apart = () => os.uptime() * 1000 - performance.now();
+const offsetMs = () => os.uptime() * 1000 - performance.now();
 /** Not read at import, because Deno requires a permission for that. @type {number | undefined} */
-let apartAtFirst;
+let firstOffsetMs;
 
-/** For how long the machine has been suspended since this process began to look. */
+/** For how long the machine has been suspended since the first call of this function. */
 function suspendedMs() {
-  apartAtFirst ??= apart();
-  const ms = apart() - apartAtFirst;
+  firstOffsetMs ??= offsetMs();
+  const ms = offsetMs() - firstOffsetMs;
   return ms > COARSENESS_MS ? ms : 0;
 }
 
 /** The time in milliseconds, since an arbitrary moment. */
 const uptimeMs = () => performance.now() + suspendedMs();
 
-/** What is to happen when, while nothing else looks at the time. @type {Set<{ time: number, act: () => void }>} */
+/** The pending actions of `atUptime`. @type {Set<{ time: number, act: () => void }>} */
 const alarms = new Set();
 /** @type {NodeJS.Timeout | undefined} */
-let looking;
+let checks;
 
-/** Does what is overdue because the machine was suspended. */
-function look() {
+/** Runs the actions whose timers are late because the machine was suspended. */
+function check() {
   if (suspendedMs() === 0) return;
   const now = uptimeMs();
   for (const { time, act } of [...alarms]) {
@@ -43,7 +45,7 @@ function look() {
 }
 
 /**
- * Calls `act` at this time of `uptimeMs`, and returns what prevents that. If the machine is suspended until then, this happens when it wakes
+ * Calls `act` at this time of `uptimeMs`, and returns a function that cancels it. If the machine is suspended until then, this happens when it wakes
  * up. It does not keep the process running.
  * @param {number} time
  * @param {() => void} act
@@ -61,11 +63,11 @@ function atUptime(time, act) {
     clearTimeout(timer);
     alarms.delete(alarm);
     if (alarms.size > 0) return;
-    clearInterval(looking);
-    looking = undefined;
+    clearInterval(checks);
+    checks = undefined;
   };
   alarms.add(alarm);
-  looking ??= setInterval(look, LOOK_EVERY_MS).unref();
+  checks ??= setInterval(check, CHECK_EVERY_MS).unref();
   return cancel;
 }
 

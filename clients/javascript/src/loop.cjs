@@ -1,9 +1,13 @@
 // One loop over a range: which pages it requests when, and where it resumes.
+//
+// The server sends a page only on request, so a loop that stops early costs little, and a slow one fills no buffer. For example, the first
+// page has 4 KiB. When the caller needs more, the loop requests 32 KiB, and then stays one page ahead, with 256 KiB and 1 MiB. While a slow
+// caller works through a page, a request for 0 bytes every 5 s tells the server that the loop is alive.
 
 "use strict";
 
 const { performance } = require("node:perf_hooks");
-const { setImmediate: nextTurn } = require("node:timers/promises");
+const { setImmediate: nextIteration } = require("node:timers/promises");
 const { NotApplied } = require("./errors.cjs");
 const { Limit } = require("./waiting.cjs");
 
@@ -92,10 +96,10 @@ class Loop {
     this.#leave = undefined;
   }
 
-  /** A synchronous body never lets the event loop answer the server's pings. Only the second turn is sure to follow a read of the socket. */
+  /** A synchronous body never lets the event loop answer the server's pings. Only the second iteration is sure to follow a read of the socket. */
   async #yield() {
-    await nextTurn();
-    await nextTurn();
+    await nextIteration();
+    await nextIteration();
     this.#yieldedAt = performance.now();
   }
 

@@ -1,4 +1,12 @@
 // Refuses the calls that the function of an update or transaction makes outside of `tx`.
+//
+// While such a function runs, neither it nor a task that it has started can read or write through the client of the transaction. The commit
+// would not cover that call, and each conflict would repeat it.
+//
+// For example, a function of client A starts a timer of 50 ms, and returns after 20 ms. At 10 ms, its `A.put` throws, but `B.put` of another
+// client works. So does an `A.put` of unrelated code. At 50 ms, the `A.put` of the timer works too, because the function has ended.
+//
+// An async function is recognized by `AsyncLocalStorage`. A synchronous one needs only a variable, because nothing else runs meanwhile.
 
 "use strict";
 
@@ -6,17 +14,19 @@ const { AsyncLocalStorage } = require("node:async_hooks");
 const { refuseMore, requireFunction } = require("./arguments.cjs");
 
 /**
- * One run of an async function. `owner` stands for all clients that share their connections.
+ * One run of an async function. `owner` identifies its client, with all that share the connections. `outer` is the run that has started this
+ * one, if transactions are nested.
  * @typedef {{ owner: object, isOver: boolean, outer: Run | undefined }} Run
  */
 
 /** @type {AsyncLocalStorage<Run | undefined>} */
 const runs = new AsyncLocalStorage();
+/** How many async functions are running. While it is 0, calls skip the lookup in `runs`. */
 let runCount = 0;
 /** The owner of the synchronous function that is running. @type {object | undefined} */
 let synchronousOwner;
 
-/** @template T, R @param {object | undefined} owner @param {(argument: T) => R} change @param {T} argument */
+/** Marks a synchronous function while it runs. @template T, R @param {object | undefined} owner @param {(argument: T) => R} change @param {T} argument */
 function runSynchronous(owner, change, argument) {
   const outer = synchronousOwner;
   synchronousOwner = owner;
@@ -37,14 +47,14 @@ class AsyncFunction {
     this.#run = { owner, isOver: false, outer: activeRun(runs.getStore()) };
     runCount += 1;
     try {
-      // A thenable, such as a scan, runs only when it is awaited.
+      // The function may return a scan, which starts only when it is awaited. That must happen inside the run, too.
       return await runs.run(this.#run, async () => await change());
     } finally {
       this.end();
     }
   }
 
-  /** A function that has outlasted its call may never return. */
+  /** Removes the mark. The transaction also calls this after a timeout, because its function may never return. */
   end() {
     if (!this.#run || this.#run.isOver) return;
     this.#run.isOver = true;
@@ -55,7 +65,7 @@ class AsyncFunction {
 /** The innermost run that is not over. @param {Run | undefined} run @returns {Run | undefined} */
 const activeRun = (run) => (run?.isOver ? activeRun(run.outer) : run);
 
-/** @param {object} owner */
+/** Whether the running code belongs to a function of this owner. @param {object} owner */
 function isInFunctionOf(owner) {
   let run = activeRun(runs.getStore());
   while (run && run.owner !== owner) run = activeRun(run.outer);
@@ -73,8 +83,8 @@ function refusal(call, replacement) {
 }
 
 /**
- * Lets methods throw if the function of one of their owner's transactions calls them. A rejection would not do: the function may not await
- * it, and would commit.
+ * Wraps methods, so that they throw inside a transaction of their own client. They throw at once, because a function that does not await
+ * the call would miss a rejection, and commit.
  * @template {object} T
  * @param {T} prototype
  * @param {string} name what the manual calls such an object
@@ -88,7 +98,7 @@ function refuseInTransactions(prototype, name, ownerOf, replacements) {
     /** @this {T} */
     function checked() {
       if ((runCount > 0 || synchronousOwner) && isInFunctionOf(ownerOf(this))) {
-        // `refuseNested` has other advice for these, because `outsideTransaction` does not allow them.
+        // `refuseNested` refuses a nested update or transaction itself. Our advice would be wrong: `outsideTransaction` does not allow these.
         const isNested = synchronousOwner && (key === "update" || key === "transact") && [...arguments].some((given) => typeof given === "function");
         if (!isNested) throw refusal(call, `${Reflect.get(replacements, key)}`);
       }

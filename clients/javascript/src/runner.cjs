@@ -9,7 +9,7 @@ const { refusalFor } = require("./isolation.cjs");
 const { List } = require("./list.cjs");
 const { Network } = require("./network/network.cjs");
 const { Sessions } = require("./sessions.cjs");
-const { Turns } = require("./throttle.cjs");
+const { Throttle } = require("./throttle.cjs");
 const { KeyQueues } = require("./typed/key-queues.cjs");
 const { Limit, stopOnAbort } = require("./waiting.cjs");
 
@@ -23,7 +23,7 @@ const CLOSED = new Failed("the client is closed", { next: "end" });
  */
 /** @typedef {{ attempts: Attempts, limit: Limit }} Call */
 /**
- * `isAtOnce`: the call cannot wait for its turn.
+ * `isAtOnce`: the call bypasses the throttle.
  * @typedef {{ isWrite: boolean, bytes: number, waitMs?: number, isAtOnce?: boolean }} Kind
  */
 
@@ -61,7 +61,7 @@ function pauseAfter(error, attempts) {
 class Runner {
   /** All calls. */
   #scope = new Scope();
-  #turns = new Turns();
+  #throttle = new Throttle();
   #refusal;
   keyQueues = new KeyQueues();
   /** The servers at which loops use `Map/Scan`, and until when. @type {Map<string, number>} */
@@ -80,8 +80,8 @@ class Runner {
     this.defaults = { timeoutMs, attemptTimeoutMs };
     this.sessions = this.newSessions();
     /**
-     * Sessions for writes that wait at their server, and hold back those after them. Each is for one write at a time; these are free, the
-     * last one that was used at the end.
+     * Idle sessions for writes that wait at their server. Such a write needs a session of its own, because it would hold back the later
+     * writes of a shared one.
      * @type {Sessions[]}
      */
     this.waiting = [];
@@ -101,8 +101,8 @@ class Runner {
   }
 
   /**
-   * Makes attempts until one succeeds or the call has to end. One that can wait at its server has so much more time, and does not take up
-   * room: perhaps it waits for another call.
+   * Makes attempts until one succeeds or the call has to end. A call with `waitMs` gets that much more time. It bypasses the throttle,
+   * because it may wait for the write of a call behind it.
    * @template T
    * @param {Scope} scope
    * @param {RequestOptions} options
@@ -112,10 +112,10 @@ class Runner {
    */
   async run(scope, options, { isWrite, bytes, waitMs = 0, isAtOnce = false }, attempt) {
     const { timeoutMs = this.defaults.timeoutMs, attemptTimeoutMs = this.defaults.attemptTimeoutMs } = options;
-    const share = waitMs > 0 || isAtOnce ? 0 : this.#turns.share(bytes);
+    const share = waitMs > 0 || isAtOnce ? 0 : this.#throttle.share(bytes);
     this.network.enter();
     try {
-      if (share > 0 && !this.#turns.takeAtOnce(share)) await this.#waitForTurn(scope, options, share, timeoutMs);
+      if (share > 0 && !this.#throttle.takeAtOnce(share)) await this.#waitForShare(scope, options, share, timeoutMs);
       const attempts = new Attempts({ now: performance.now(), isWrite, timeoutMs: timeoutMs + waitMs, attemptTimeoutMs });
       const limit = new Limit(attempts.timeoutMs, "stop");
       let leave;
@@ -128,7 +128,7 @@ class Runner {
             // A read that waits is a watch, whose mirror outlasts the test.
             if (refusal) throw new Failed(refusal, { next: waitMs > 0 && !isWrite ? "again" : "end" });
             const answer = await attempt({ attempts, limit });
-            this.#turns.answered();
+            this.#throttle.answered();
             return answer;
           } catch (error) {
             const pauseMs = pauseAfter(error, attempts);
@@ -139,7 +139,7 @@ class Runner {
       } finally {
         limit.end();
         leave?.();
-        this.#turns.end(share);
+        this.#throttle.end(share);
       }
     } finally {
       this.network.leave();
@@ -152,12 +152,12 @@ class Runner {
    * @param {number} share
    * @param {number} timeoutMs
    */
-  async #waitForTurn(scope, options, share, timeoutMs) {
+  async #waitForShare(scope, options, share, timeoutMs) {
     const limit = new Limit(Infinity, "stop");
     const leave = this.enter(scope, options, limit);
     const resume = options.onQueued?.();
     try {
-      await this.#turns.take(share, timeoutMs, limit);
+      await this.#throttle.take(share, timeoutMs, limit);
     } catch (error) {
       throw /** @type {Failed} */ (error).toError();
     } finally {

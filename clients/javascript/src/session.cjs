@@ -1,11 +1,11 @@
 // Decides which tag a write carries. The servers apply a write once, however often it arrives with the same tag.
+//
+// The servers keep the responses of a session from the lowest sequence on that the client still needs. So the limit is on the distance
+// between the sequences in progress, not on their number. For example, with a limit of 4, write 1 hangs while 2, 3 and 4 end. Write 5 still
+// has to wait for write 1.
 
 "use strict";
 
-/**
- * The servers store the responses of a session from the lowest sequence on that the client still needs. So what is limited is not
- * how many writes are in progress, but how far their sequences are apart.
- */
 class Session {
   #id;
   #span;

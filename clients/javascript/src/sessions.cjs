@@ -5,7 +5,7 @@
 const { performance } = require("node:perf_hooks");
 const { Failed } = require("./attempts.cjs");
 const { Session } = require("./session.cjs");
-const { Changes } = require("./waiting.cjs");
+const { Notifier } = require("./waiting.cjs");
 
 /** @typedef {import("./runner.cjs").Call} Call */
 /** @typedef {{ session: Session, sequence: number }} Place */
@@ -17,7 +17,7 @@ class Sessions {
   #session;
   /** @type {Promise<Session> | undefined} */
   #opening;
-  #writeEnded = new Changes();
+  #writeEnded = new Notifier();
 
   /** @param {import("./network/network.cjs").Network} network */
   constructor(network) {
@@ -45,7 +45,7 @@ class Sessions {
     if (this.#session === session) this.#session = undefined;
   }
 
-  /** Opens a session, once for all who wait for it. @param {Call} call */
+  /** Opens a session, one for all waiting writes. @param {Call} call */
   async #open({ attempts, limit }) {
     const connection = await this.#network.pick(false, limit);
     // Within the time of this call, so that it gets the server's reason. Those that have more time try again.

@@ -1,50 +1,51 @@
-// Lets some calls run, while others wait for their turn.
+// Limits the calls that a client has in progress, because the servers' other clients wait behind them.
+//
+// The shares of all running calls add up to at most 8 MiB, and each takes at least 1/200 of that. So 200 gets run at once, or 8 writes of
+// 1 MiB. Further calls wait in order of arrival, and their timeout begins when they are admitted.
 
 "use strict";
 
 const { Semaphore } = require("./waiting.cjs");
-const { Patience } = require("./watchdog.cjs");
+const { Watchdog } = require("./watchdog.cjs");
 
-// What one client sends at the same time is limited, because all others wait for it.
 const BYTES_MAX = 8 << 20;
 const CALLS_MAX = 200;
 
 /** @typedef {import("./waiting.cjs").Limit} Limit */
 
-/** The time of a call begins with its turn. To wait for that has no limit as long as the servers answer other calls. */
-class Turns {
-  #room = new Semaphore(BYTES_MAX);
-  #patience = new Patience(`${CALLS_MAX} other calls of this client`);
+class Throttle {
+  #semaphore = new Semaphore(BYTES_MAX);
+  #watchdog = new Watchdog(`${CALLS_MAX} other calls of this client`);
 
   /** What a call with a request of so many bytes takes up. @param {number} bytes */
   share(bytes) {
     return Math.min(Math.max(bytes, BYTES_MAX / CALLS_MAX), BYTES_MAX);
   }
 
-  /** Takes a turn if nobody waits for one. @param {number} share */
+  /** Takes a share if that needs no wait. @param {number} share */
   takeAtOnce(share) {
-    return this.#room.takeAtOnce(share);
+    return this.#semaphore.takeAtOnce(share);
   }
 
   /**
-   * Waits for a turn.
+   * Waits for a share, for as long as the servers answer other calls.
    * @param {number} share
    * @param {number} timeoutMs
    * @param {Limit} limit
    */
   take(share, timeoutMs, limit) {
-    return this.#patience.wait(this.#room.take(share, limit), timeoutMs, limit);
+    return this.#watchdog.wait(this.#semaphore.take(share, limit), timeoutMs, limit);
   }
 
   /** @param {number} share */
   end(share) {
-    this.#room.give(share);
+    this.#semaphore.give(share);
   }
 
   /** A server has answered a call. */
   answered() {
-    this.#patience.answered();
+    this.#watchdog.answered();
   }
 }
 
-exports.Turns = Turns;
+exports.Throttle = Throttle;

@@ -1,4 +1,8 @@
-// Ways to wait that end when the caller's time does.
+// Time limits, and ways to wait that end with them.
+//
+// Most calls end within milliseconds, and a timer for each would cost too much. So a limit is *young* for up to 50 ms, and one shared timer
+// then gives the remaining ones their own. For example, 1,000 limits of 2 s start together, and 998 end after 3 ms. At 50 ms, the other
+// two get timers of 1,950 ms.
 
 "use strict";
 
@@ -7,13 +11,12 @@ const { clearTimeout, setImmediate, setTimeout } = require("node:timers");
 const { Failed } = require("./attempts.cjs");
 const { List } = require("./list.cjs");
 
-// Most limits end sooner than this, and never need a timer of their own.
 const YOUNG_MS = 50;
 
 /**
  * A time limit for what is waited for. It can also be stopped earlier.
  *
- * It does not use `AbortSignal` inside, in which listeners are looked for one by one: thousands of calls can wait at the same time.
+ * It is no `AbortSignal`, because that searches its listeners one by one, and thousands of calls can wait at the same time.
  */
 class Limit {
   /** The limits that wait for their timer. @type {List<Limit>} */
@@ -171,12 +174,12 @@ function stopOnAbort(limit, signal) {
   return () => limits.delete(item);
 }
 
-/** Something that changes from time to time. */
-class Changes {
+/** Wakes all who wait for a change. */
+class Notifier {
   /** @type {(() => void)[]} */
   #waiting = [];
 
-  /** Resolves at the next change. @returns {Promise<void>} */
+  /** Resolves at the next `notify`. @returns {Promise<void>} */
   next() {
     return new Promise((resolve) => this.#waiting.push(resolve));
   }
@@ -231,7 +234,7 @@ class Semaphore {
   }
 }
 
-exports.Changes = Changes;
 exports.Limit = Limit;
+exports.Notifier = Notifier;
 exports.Semaphore = Semaphore;
 exports.stopOnAbort = stopOnAbort;

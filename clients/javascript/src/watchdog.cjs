@@ -1,4 +1,9 @@
-// Ends calls that wait for their turn behind calls that get no response.
+// Fails the calls that wait in a queue of the client while no server answers.
+//
+// A queued call fails only after a whole timeout without any answer. While the servers answer the calls before it, it waits without limit.
+//
+// For example, a call with a timeout of 10 s joins a queue at 0 s. Other calls get answers at 4 s and at 12 s, so it still waits at 20 s. If
+// no further answer comes, it fails at 22 s.
 
 "use strict";
 
@@ -6,27 +11,23 @@ const { performance } = require("node:perf_hooks");
 const { clearInterval, setInterval } = require("node:timers");
 const { Failed } = require("./attempts.cjs");
 
-const LOOK_EVERY_MS = 100;
+const TICK_MS = 100;
 
 /** @typedef {import("./waiting.cjs").Limit} Limit */
 
-/**
- * A call waits without limit as long as the servers answer the calls before it.
- *
- * A program that starts tens of thousands of calls at once is busy for seconds, and reads no answer meanwhile. That time does not count.
- */
-class Patience {
+class Watchdog {
   #others;
   /** @type {Set<{ limit: Limit, since: number, timeoutMs: number }>} */
   #waiting = new Set();
-  /** No call that waits has a shorter timeout. While the servers answer within it, the calls cost nothing. */
+  /** No waiting call has a shorter timeout. While the last answer is more recent than that, a tick need not visit the calls. */
   #shortestMs = Infinity;
-  /** When the last look was, by the system's clock and by that of `#now`. */
-  #lookedAt = performance.now();
-  #counted = 0;
+  /** The time of the last tick, by `performance.now()`. */
+  #tickedAt = performance.now();
+  /** The times of the last tick and of the last answer, by `#now`. */
+  #elapsedMs = 0;
   #answeredAt = 0;
-  /** @type {NodeJS.Timeout | undefined} */
-  #looking;
+  /** It runs only while calls wait. @type {NodeJS.Timeout | undefined} */
+  #timer;
 
   /** @param {string} others what the calls wait for, as their error says */
   constructor(others) {
@@ -34,54 +35,57 @@ class Patience {
   }
 
   /**
-   * Waits for a turn, and stops the limit if no server answers for `timeoutMs`. Returns how much of that time is left.
-   * @param {Promise<unknown>} turn which fails when the limit is stopped
+   * Waits until a queue admits a call, and stops its limit if no server answers for `timeoutMs`. Returns how much of that time is left.
+   * @param {Promise<unknown>} admission which rejects when the limit is stopped
    * @param {number} timeoutMs
    * @param {Limit} limit
    */
-  async wait(turn, timeoutMs, limit) {
-    if (!this.#looking) {
-      this.#count();
-      this.#looking = setInterval(() => this.#look(), LOOK_EVERY_MS).unref();
+  async wait(admission, timeoutMs, limit) {
+    if (!this.#timer) {
+      this.#advance();
+      this.#timer = setInterval(() => this.#tick(), TICK_MS).unref();
     }
     const waiting = { limit, since: this.#now, timeoutMs };
     this.#waiting.add(waiting);
     this.#shortestMs = Math.min(this.#shortestMs, timeoutMs);
     try {
-      await turn;
+      await admission;
       return Math.max(waiting.since, this.#answeredAt) + timeoutMs - this.#now;
     } finally {
       this.#waiting.delete(waiting);
     }
   }
 
-  /** A server has answered a call. */
+  /** A server has answered a call, so the timeouts of all waiting calls start again. */
   answered() {
-    if (this.#looking) this.#answeredAt = this.#now;
+    if (this.#timer) this.#answeredAt = this.#now;
   }
 
-  /** A clock that stops while a look is overdue. */
+  /**
+   * Elapsed time. A stall of the event loop counts as 200 ms at most: a program that starts 50,000 calls at once reads no answer for seconds,
+   * although the servers work.
+   */
   get #now() {
-    return this.#counted + Math.min(performance.now() - this.#lookedAt, 2 * LOOK_EVERY_MS);
+    return this.#elapsedMs + Math.min(performance.now() - this.#tickedAt, 2 * TICK_MS);
   }
 
-  #count() {
-    this.#counted = this.#now;
-    this.#lookedAt = performance.now();
+  #advance() {
+    this.#elapsedMs = this.#now;
+    this.#tickedAt = performance.now();
   }
 
-  #look() {
-    this.#count();
-    if (this.#counted >= this.#answeredAt + this.#shortestMs) this.#expire();
+  #tick() {
+    this.#advance();
+    if (this.#elapsedMs >= this.#answeredAt + this.#shortestMs) this.#expire();
     if (this.#waiting.size > 0) return;
-    clearInterval(this.#looking);
-    this.#looking = undefined;
+    clearInterval(this.#timer);
+    this.#timer = undefined;
   }
 
   #expire() {
     this.#shortestMs = Infinity;
     for (const { limit, since, timeoutMs } of this.#waiting) {
-      if (this.#counted < Math.max(since, this.#answeredAt) + timeoutMs) {
+      if (this.#elapsedMs < Math.max(since, this.#answeredAt) + timeoutMs) {
         this.#shortestMs = Math.min(this.#shortestMs, timeoutMs);
       } else {
         limit.stop(new Failed(`${this.#others} are in progress, and no server has answered any for ${timeoutMs} ms`, { next: "stop" }));
@@ -90,4 +94,4 @@ class Patience {
   }
 }
 
-exports.Patience = Patience;
+exports.Watchdog = Watchdog;

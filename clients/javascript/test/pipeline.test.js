@@ -22,7 +22,7 @@ async function connect(context) {
   return { client, proxy };
 }
 
-test("the calls of one turn share a message, and each gets its own response", async (context) => {
+test("the calls of one iteration of the event loop share a message, and each gets its own response", async (context) => {
   const { client, proxy } = await connect(context);
   await direct.putMany(times(40, (at) => ({ key: `own/${at}`, value: `${at}` })));
   const [deleted, refused, sum, ...entries] = await Promise.all([

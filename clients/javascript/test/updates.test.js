@@ -82,7 +82,7 @@ test("an update keeps the expiry, also one that is set meanwhile", async () => {
 test("the updates of one client queue in order, without conflicts", async () => {
   let runs = 0;
   const abort = new AbortController();
-  const updates = times(200, (at) => client.map("other").typed("").update("turns", (count) => {
+  const updates = times(200, (at) => client.map("other").typed("").update("queued", (count) => {
     runs += 1;
     return increment(count);
   }, at === 199 ? { signal: abort.signal } : {}));

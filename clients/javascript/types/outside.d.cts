@@ -8,21 +8,21 @@ export type Run = {
     isOver: boolean;
     outer: Run | undefined;
 };
-/** @template T, R @param {object | undefined} owner @param {(argument: T) => R} change @param {T} argument */
+/** Marks a synchronous function while it runs. @template T, R @param {object | undefined} owner @param {(argument: T) => R} change @param {T} argument */
 declare function runSynchronous<T, R>(owner: object | undefined, change: (argument: T) => R, argument: T): R;
 /** Marks the async function of one attempt, and the tasks that it starts, until it ends. */
 declare class AsyncFunction {
     #private;
     /** @template R @param {object} owner @param {() => R} change */
     run<R>(owner: object, change: () => R): Promise<R>;
-    /** A function that has outlasted its call may never return. */
+    /** Removes the mark. The transaction also calls this after a timeout, because its function may never return. */
     end(): void;
 }
 /** The code of the errors for calls that a function must not make. */
 declare const CODE = "RAFTMAP_TRANSACTION";
 /**
- * Lets methods throw if the function of one of their owner's transactions calls them. A rejection would not do: the function may not await
- * it, and would commit.
+ * Wraps methods, so that they throw inside a transaction of their own client. They throw at once, because a function that does not await
+ * the call would miss a rejection, and commit.
  * @template {object} T
  * @param {T} prototype
  * @param {string} name what the manual calls such an object

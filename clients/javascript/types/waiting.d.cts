@@ -1,12 +1,12 @@
-export { Changes };
 export { Limit };
+export { Notifier };
 export { Semaphore };
 export { stopOnAbort };
 import { Failed } from "./attempts.cjs";
 /**
  * A time limit for what is waited for. It can also be stopped earlier.
  *
- * It does not use `AbortSignal` inside, in which listeners are looked for one by one: thousands of calls can wait at the same time.
+ * It is no `AbortSignal`, because that searches its listeners one by one, and thousands of calls can wait at the same time.
  */
 declare class Limit {
     #private;
@@ -41,10 +41,10 @@ declare class Limit {
  * @param {AbortSignal} signal
  */
 declare function stopOnAbort(limit: Limit, signal: AbortSignal): () => void;
-/** Something that changes from time to time. */
-declare class Changes {
+/** Wakes all who wait for a change. */
+declare class Notifier {
     #private;
-    /** Resolves at the next change. @returns {Promise<void>} */
+    /** Resolves at the next `notify`. @returns {Promise<void>} */
     next(): Promise<void>;
     notify(): void;
 }

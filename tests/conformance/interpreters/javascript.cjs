@@ -3,7 +3,7 @@
 "use strict";
 
 const { readSync, writeSync } = require("node:fs");
-const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
+const { setImmediate: nextIteration, setTimeout: sleep } = require("node:timers/promises");
 
 /** @type {typeof import("../../../clients/javascript/types/index.cjs")} */
 const { Client, DecodeError, NotApplied, OutcomeUnknown, outsideTransaction } = require(process.argv[2]);
@@ -195,7 +195,7 @@ async function main() {
   for (;;) {
     const run = new Run(client, receive());
     const response = await run.call().then(() => ({ results: run.results }), (error) => ({ error: nameOf(error), message: `${error}` }));
-    await nextTurn();
+    await nextIteration();
     send({ ...response, warned: warnings.splice(0), woke: run.woke });
   }
 }

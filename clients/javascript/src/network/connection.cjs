@@ -167,7 +167,7 @@ class Connection {
   }
 
   /**
-   * Does the same, in one message with the other calls of this turn of the event loop if that is possible.
+   * Does the same, in one message with the other calls of this iteration of the event loop if that is possible.
    * @param {string} method
    * @param {string} message
    * @param {number} timeoutMs
@@ -260,7 +260,7 @@ class Connection {
     const request = { ":method": "POST", ":path": `/raftmap.v1.${method}`, "connect-protocol-version": "1" };
     try {
       const stream = this.#session.request({ ...request, ...headers, ...this.#headers, ...this.home.headers });
-      stream.on("error", () => {}); // who reads the response finds out
+      stream.on("error", () => {}); // the reader of the response gets the error
       if (body !== undefined) stream.end(body);
       return stream;
     } catch (cause) {

@@ -1,4 +1,7 @@
-// The cluster that a client stays with. No clock and no sockets. All three clients are tested with `crates/client/tests/affinity.json`.
+// The cluster that a client stays with. It has no clock and no sockets. All three clients are tested with `crates/client/tests/affinity.json`.
+//
+// The first given endpoint that reports an identity fixes the cluster for good. For example, endpoint A reports the identity 1, and lists B
+// and C as members. B reports 2, so it is foreign, and gets no request. C has no data yet and reports "unknown", so it is unsure.
 
 "use strict";
 

@@ -11,7 +11,7 @@ const { promisify } = require("node:util");
 
 const TIMEOUT_MS = 500; // for each name server
 const SLOW_OPTIONS = { timeout: 5000, tries: 3 }; // after that, while a call waits
-const PATIENCE_MS = 100; // for which a running lookup holds back the earlier answer
+const FRESH_WAIT_MS = 100; // how long a connection waits for a running lookup before it uses the earlier answer
 const SILENCE_PAUSE_MS = 10_000; // between lookups for which no call waits, while no name server responds
 const HINTS = process.platform === "win32" ? 0 : dns.ADDRCONFIG; // those of a socket's own lookup
 
@@ -75,8 +75,8 @@ class Lookups {
     if (earlier && isPaused && !this.#isAwaited()) return earlier;
     const { found, began } = this.#running.getOrInsertComputed(host, () => this.#start(host));
     if (!earlier) return found;
-    const patience = sleep(Math.max(0, began + PATIENCE_MS - performance.now()), earlier, { ref: false });
-    return Promise.race([found.catch(() => earlier), patience]);
+    const fallback = sleep(Math.max(0, began + FRESH_WAIT_MS - performance.now()), earlier, { ref: false });
+    return Promise.race([found.catch(() => earlier), fallback]);
   }
 
   /** @param {string} host */

@@ -6,7 +6,7 @@ const { performance } = require("node:perf_hooks");
 const process = require("node:process");
 const { clearTimeout, setTimeout } = require("node:timers");
 const { Failed } = require("../attempts.cjs");
-const { Changes } = require("../waiting.cjs");
+const { Notifier } = require("../waiting.cjs");
 const { Connection } = require("./connection.cjs");
 const { HEADER, Home } = require("./home.cjs");
 const { Lookups } = require("./lookup.cjs");
@@ -27,7 +27,7 @@ class Network {
   #all = new Set();
   /** The connections that can be used, by server. @type {Map<string, Connection>} */
   #connections = new Map();
-  #changes = new Changes();
+  #changes = new Notifier();
   /** How many calls wait for a connection. */
   #waiting = 0;
   #lookups = new Lookups(() => this.#waiting > 0);
@@ -45,7 +45,7 @@ class Network {
    */
   constructor(endpoints, { credentials, discover }) {
     this.#endpoints = endpoints;
-    this.#servers = new Servers(endpoints, { discover, turn: Math.floor(Math.random() * endpoints.length) });
+    this.#servers = new Servers(endpoints, { discover, first: Math.floor(Math.random() * endpoints.length) });
     this.home = new Home(endpoints);
     this.#credentials = credentials;
   }

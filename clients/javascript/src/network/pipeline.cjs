@@ -1,7 +1,10 @@
-// Sends the calls of one turn of the event loop as one message of `Map/Pipeline`.
+// Sends the calls of one iteration of the event loop as one message of `Map/Pipeline`.
 //
 // A stream carries one message at a time, and is used again once all its calls have a response. So a slow call or a large response delays no
-// call of a later turn, and an error of the stream belongs to one message.
+// call of a later iteration, and an error of the stream belongs to one message.
+//
+// For example, 3 gets start together, and go out on stream A with the tags 1 to 3. A put starts while get 2 has no response, so it takes
+// stream B. Once get 2 is answered, A takes the next message, whose tags begin at 1 again.
 
 "use strict";
 
@@ -187,7 +190,7 @@ class Pipelines {
   #state = "unused";
   /** @type {Set<Pipe>} */
   #idle = new Set();
-  /** The one that collects the calls of this turn. @type {Pipe | undefined} */
+  /** The one that collects the calls of this iteration of the event loop. @type {Pipe | undefined} */
   #filling;
 
   /** @param {() => Stream} open starts a request to `Map/Pipeline` */
@@ -196,7 +199,7 @@ class Pipelines {
   }
 
   /**
-   * Sends a call with the others of this turn. Returns nothing if it needs a request of its own.
+   * Sends a call with the others of this iteration. Returns nothing if it needs a request of its own.
    * @param {string} method
    * @param {string} request
    * @param {number} serverMs

@@ -5,14 +5,14 @@
 const { NGHTTP2_CANCEL } = require("node:http2").constants;
 const { Failed } = require("../attempts.cjs");
 const { parseJson } = require("../json.cjs");
-const { Changes } = require("../waiting.cjs");
+const { Notifier } = require("../waiting.cjs");
 const { Envelopes, envelope } = require("./protocol.cjs");
 
 class Responses {
   #stream;
   #refusal;
   #envelopes = new Envelopes();
-  #changes = new Changes();
+  #changes = new Notifier();
   #status = 0;
   /** The body of a response with another status than 200. */
   #text = "";

@@ -55,7 +55,8 @@ class Link {
 class Servers {
   #given;
   #discover;
-  #turn;
+  /** Counts up, so that requests that any server can answer go round robin. */
+  #rotation;
   /** @type {Map<string, Link>} */
   #links = new Map();
   /** Client addresses by member. Not every server knows all of them. @type {Map<string, string>} */
@@ -70,13 +71,13 @@ class Servers {
 
   /**
    * @param {string[]} given the addresses that the client starts with
-   * @param {{ discover?: boolean, turn?: number }} [options] `discover`: whether to use the members' own addresses; `turn`: which
+   * @param {{ discover?: boolean, first?: number }} [options] `discover`: whether to use the members' own addresses; `first`: which
    *   server is asked first
    */
-  constructor(given, { discover = true, turn = 0 } = {}) {
+  constructor(given, { discover = true, first = 0 } = {}) {
     this.#given = given;
     this.#discover = discover;
-    this.#turn = turn;
+    this.#rotation = first;
   }
 
   /** @param {string} address */
@@ -162,7 +163,7 @@ class Servers {
     const open = [...this.#links.keys()].filter((address) => this.#isOpen(address));
     const members = open.filter((address) => [...this.#members.values()].includes(address));
     const choice = [members.filter(isGood), open.filter(isGood), open].find((addresses) => addresses.length > 0);
-    return choice?.[this.#turn++ % choice.length];
+    return choice?.[this.#rotation++ % choice.length];
   }
 
   /** @param {Link} link */

@@ -1,8 +1,14 @@
 // One run of the function of a transaction: orders its steps, and decides whether its result counts.
+//
+// Steps on one key take effect in the order of their calls, awaited or not. A move or a range can touch any key, so all later steps wait for
+// it. For example, a function calls `tx.get(a)` and, without awaiting it, `tx.set(a, 2)`. The set waits for the read, so the get returns the
+// stored 1, and the commit writes 2.
+//
+// A conflict or a failed read *dooms* the attempt: it never commits, even if the function catches the error.
 
 "use strict";
 
-const { setImmediate: nextTurn } = require("node:timers/promises");
+const { setImmediate: nextIteration } = require("node:timers/promises");
 const { DecodeError } = require("../errors.cjs");
 const { checkNothingIsLost } = require("./moves.cjs");
 const { Objects, Slot } = require("./slot.cjs");
@@ -66,7 +72,7 @@ class Attempt {
     do await Promise.all(this.#pending);
     while (this.#pending.size > 0);
     // Whatever continues after a forgotten `await` does so now, and not after the commit.
-    await nextTurn();
+    await nextIteration();
     if (this.#doom) throw this.#doom.error;
     this.#state = "finished";
     for (const slot of this.#slots.values()) slot.finish();

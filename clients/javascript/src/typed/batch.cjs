@@ -1,4 +1,8 @@
 // The updates of one client that wait for the same key. They share a read and a commit, and their functions run in order of arrival.
+//
+// A caller learns the result of its function only after the commit has succeeded. For example, three updates add 1 to a key that holds 5. One
+// read returns 5, the functions make 6, 7 and 8 of it, and one commit writes 8. If another client has written 10 meanwhile, all three
+// functions run again, and their callers get 11, 12 and 13.
 
 "use strict";
 
@@ -29,9 +33,9 @@ class Batch {
   /** Callers can join until the first function runs. */
   #isOpen = true;
   #hasLateCallers = false;
-  /** Ends what the batch waits for. */
+  /** Stopping it cancels the current request, or the wait in the queue. */
   #request = new Limit(Infinity, "stop");
-  /** The clock of the callers stops while a request waits for other calls of the client, as for any call. */
+  /** As for any call, the time that a request waits in the throttle does not count against the timeouts of the callers. */
   #stoppedMs = 0;
   /** @type {number | undefined} */
   #stoppedAt;

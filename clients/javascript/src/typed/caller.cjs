@@ -6,7 +6,7 @@ const { AsyncResource } = require("node:async_hooks");
 const { Failed, TIMEOUT_MAX } = require("../attempts.cjs");
 const { Limit } = require("../waiting.cjs");
 
-/** A request that ends at the same time as its caller fails first, because its error tells more. */
+/** A caller times out this much later than its request, because the error of the request says more. */
 const GRACE_MS = 25;
 
 /**

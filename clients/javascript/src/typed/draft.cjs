@@ -1,4 +1,7 @@
 // The change of one key in an update or a transaction: from the entry that was read to the conditions and operations that write it.
+//
+// Whatever the change keeps of the entry becomes a condition. For example, a key was read at revision 5 with an expiry at 9,000, and gets a new
+// value. The commit requires that revision and that expiry, puts the value, and lets the key expire at 9,000 again.
 
 "use strict";
 

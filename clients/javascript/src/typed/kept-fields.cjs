@@ -2,6 +2,9 @@
 //
 // `stored` was read. `before` is what the type made of it, and `after` is the result of the function. So a field that only `stored` has is
 // unknown to the type, and a part that is the same in `before` and `after` keeps its stored form.
+//
+// For example, `stored` is {"n":1,"price":2.50,"x":0}, `before` is {"n":1,"price":2.5}, and `after` is {"n":2,"price":2.5}. The merge is
+// {"n":2,"price":2.50,"x":0}.
 
 "use strict";
 

@@ -8,7 +8,7 @@
 const { Failed } = require("../attempts.cjs");
 const { List } = require("../list.cjs");
 const { Limit, stopOnAbort } = require("../waiting.cjs");
-const { Patience } = require("../watchdog.cjs");
+const { Watchdog } = require("../watchdog.cjs");
 
 /** @typedef {import("./draft.cjs").Place} Place */
 /** What a call does with a key. @typedef {{ place: Place, reads: boolean, writes: boolean }} Use */
@@ -104,7 +104,7 @@ class Ticket {
 class KeyQueues {
   /** No queue is empty. @type {Map<string, Queue>} */
   #queues = new Map();
-  #patience = new Patience("earlier updates of the same keys");
+  #watchdog = new Watchdog("earlier updates of the same keys");
 
   /** How many keys are in use. */
   get size() {
@@ -144,7 +144,7 @@ class KeyQueues {
 
   /** A server has answered a transaction, so the calls that wait keep waiting. */
   answered() {
-    this.#patience.answered();
+    this.#watchdog.answered();
   }
 
   /**
@@ -157,7 +157,7 @@ class KeyQueues {
     const limit = new Limit(Infinity, "stop");
     const ignoreSignal = signal && stopOnAbort(limit, signal);
     try {
-      const leftMs = await this.#patience.wait(ticket.wait(limit), timeoutMs, limit);
+      const leftMs = await this.#watchdog.wait(ticket.wait(limit), timeoutMs, limit);
       // Otherwise, each of thousands of calls would still try for a moment.
       if (leftMs <= 0) throw new Failed(`no server has answered the earlier updates of the same keys for ${timeoutMs} ms`);
       return leftMs;

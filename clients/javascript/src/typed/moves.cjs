@@ -1,4 +1,7 @@
 // Refuses a function that moves a copy of a value, because a copy lacks the fields that its type does not know.
+//
+// For example, a holds {"n":1,"x":0}, and the type knows only n. A function that deletes a, and sets the new key b to `{ ...value }`, would
+// lose x. With the object itself, or with `tx.move`, b gets x too.
 
 "use strict";
 

@@ -1,7 +1,10 @@
 // One key in one attempt of a transaction: its draft, and the objects that the function has read from it and set to it.
 //
-// The rules are in "What is stored" of docs/client-reference.md. The draft always has the bytes of the last set. Only the object that
-// a read of the key has returned can change them.
+// The draft always has the bytes of the last set. Only the object that a read of the key has returned can change them. The rules are in "What
+// is stored" of docs/client-reference.md.
+//
+// For example, a holds {"n":1,"x":0}, and the type knows only n. The function reads a, sets b to that object, and then sets its n to 2. The
+// commit writes {"n":2,"x":0} to a, which owns the object, and {"n":1,"x":0} to b: the object has brought its unknown field along.
 
 "use strict";
 

@@ -1,4 +1,8 @@
-// The reads of one attempt of a transaction. They come one by one, but all hold at one revision.
+// The reads of one attempt of a transaction. They come one by one, but all that the function sees holds at one revision.
+//
+// For example, the function reads a at revision 10, and then b at revision 12. If b was last set at 9, it had the same value at 10, and fits.
+// If b was set at 11 or is absent, a and b are read again together. If a is unchanged, the snapshot moves to the new revision. Otherwise,
+// the attempt ends with a `Conflict`.
 
 "use strict";
 

@@ -91,7 +91,7 @@ class Store {
     return this.#turn !== undefined;
   }
 
-  /** The writes that wait for this turn may take up all the room for calls. */
+  /** In a turn, requests bypass the throttle: the writes that wait for this turn may have filled it. */
   get #requests() {
     return this.#hasTurn ? this.#calls.atOnce : this.#calls;
   }

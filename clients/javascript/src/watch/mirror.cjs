@@ -8,7 +8,7 @@ const { refuseMore, withoutIndex } = require("../arguments.cjs");
 const { toBytes } = require("../data.cjs");
 const { RaftmapError } = require("../errors.cjs");
 const { isOtherCluster } = require("../network/servers.cjs");
-const { Changes } = require("../waiting.cjs");
+const { Notifier } = require("../waiting.cjs");
 const { ClusterTime } = require("./cluster-time.cjs");
 const { Watching } = require("./watching.cjs");
 
@@ -49,7 +49,7 @@ class Mirror {
   #hasNews = false;
   /** Whether an entry has had an expiry, so that the time matters. */
   #hasExpiry = false;
-  #changes = new Changes();
+  #changes = new Notifier();
 
   /**
    * Returns a mirror once it is complete.

@@ -1,4 +1,8 @@
-// What a watch knows, and where it goes on at another server. No clock and no sockets.
+// What a watch knows, and where it resumes at another server. It has no clock and no sockets.
+//
+// The caller gets a change only together with all others up to a revision. For example, a watch is complete up to revision 7, and a page
+// brings a part of revision 8. The watch keeps these changes back. The next page, from any server, brings the rest and `through` = 9. Only
+// then does the caller get one batch, with all changes of 8 and 9.
 
 "use strict";
 

@@ -4,7 +4,6 @@
 
 const { uptimeMs } = require("../clock.cjs");
 
-
 // How long a server waits for the next change. One that is cut off from the others is left soon after that.
 const WAIT_MS = 2000;
 const ATTEMPT_TIMEOUT_MAX_MS = 60_000;

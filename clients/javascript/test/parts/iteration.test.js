@@ -37,11 +37,11 @@ test("a slow loop reports its progress, and lets the event loop run even if its 
   let now = 0;
   context.mock.method(performance, "now", () => now);
   const { steps, scan } = start();
-  let [seen, turns] = [0, 0];
+  let [seen, iterations] = [0, 0];
   for await (const entry of scan) {
-    assert.deepEqual([entry.keyText, turns], ["a", seen]);
+    assert.deepEqual([entry.keyText, iterations], ["a", seen]);
     if (++seen === 4) break;
-    setImmediate(() => (turns += 1));
+    setImmediate(() => (iterations += 1));
     now += 5000;
   }
   assert.deepEqual(steps, [0, 32 << 10, 256 << 10, 0, "freed"]);

@@ -107,7 +107,7 @@ test("the time of a call starts again while a large response arrives", async () 
 
 test("a connection that is closing keeps no stream, but its calls finish", async () => {
   const { streams, pipelines, call } = start();
-  for (let turn = 0; turn < 2; turn += 1) {
+  for (let iteration = 0; iteration < 2; iteration += 1) {
     void call();
     await nextTurn();
   }

@@ -21,7 +21,7 @@ const any = { isAnyRight: true, now: 0 };
 const down = new Failed("connect ECONNREFUSED");
 const wrongCa = new Failed("wrong CA", { next: "end" });
 
-test("the leader is asked, or any server in turn", () => {
+test("the leader is asked, or the servers round robin", () => {
   const servers = connected(["a:1"], members(1, 1, ["a:1", "b:1*"]), ["a:1", "b:1"]);
   assert.deepEqual([servers.pick(leader), servers.pick(leader)], ["b:1", "b:1"]);
   assert.deepEqual([servers.pick(any), servers.pick(any), servers.pick(any)], ["a:1", "b:1", "a:1"]);

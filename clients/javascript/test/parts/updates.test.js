@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
-import { setImmediate as nextTurn } from "node:timers/promises";
+import { setImmediate as nextIteration } from "node:timers/promises";
 import { Client } from "../../src/index.js";
 import { placeOf } from "../../src/typed/draft.cjs";
 import { KeyQueues, rewriting } from "../../src/typed/key-queues.cjs";
@@ -26,7 +26,7 @@ test("calls for the same keys in another order do not block each other, and leav
     const ticket = queues.join(keys.map((key) => rewriting(placeOf(map, key))));
     await queues.wait(ticket, { timeoutMs: 60_000 });
     ran.push(`${map}:${keys}`);
-    await nextTurn();
+    await nextIteration();
     ticket.leave();
   };
   await Promise.all([run("m", ["a"]), run("m", ["a", "b"]), run("m", ["b", "a"]), run("m", ["b"]), run("n", ["a"])]);
