@@ -147,9 +147,9 @@ class Call {
   async #attempt(body) {
     const { keyQueues } = this.#calls;
     const snapshot = this.#snapshot = new Snapshot({
-      read: (places, spans) => this.#forFunction(this.#read(places, spans)),
-      scan: (query, limit) => this.#forFunction(this.#request(() => this.#store.scan(query, limit, this.#readOptions))),
-      checkFits: (places) => this.#forFunction(this.#request(() => this.#store.checkFits(places, this.#readOptions))),
+      read: (places, spans) => this.#asProgress(this.#read(places, spans)),
+      scan: (query, limit) => this.#asProgress(this.#request(() => this.#store.scan(query, limit, this.#readOptions))),
+      checkFits: (places) => this.#asProgress(this.#request(() => this.#store.checkFits(places, this.#readOptions))),
     });
     const attempt = this.#current = new Attempt(snapshot);
     this.#hasYielded = false;
@@ -161,13 +161,13 @@ class Call {
       this.#hasYielded = keyQueues.mustYield(this.#ticket, drafts.filter(isReplaced).map(({ place }) => place));
       if (!this.#hasYielded) {
         const succeeded = await this.#commit(drafts, snapshot);
-        keyQueues.answered();
+        if (this.#ticket) keyQueues.answered();
         if (succeeded) return { result };
         this.#conflicts += 1;
       }
     } catch (error) {
       attempt.fail(error);
-      if (!(error instanceof RaftmapError) || error.isFinal) keyQueues.answered();
+      if (this.#ticket && (!(error instanceof RaftmapError) || error.isFinal)) keyQueues.answered();
       if (!(error instanceof Conflict)) throw error;
       this.#conflicts += 1;
     } finally {
@@ -190,8 +190,13 @@ class Call {
     return succeeded;
   }
 
-  /** A function that still reads makes progress, so the calls behind it keep waiting. @template T @param {Promise<T>} read */
-  async #forFunction(read) {
+  /**
+   * Lets the calls in the queues keep waiting, as the end of a queued attempt does. A read in advance does not count: if the servers answered
+   * only reads, these calls would fail one timeout after the other.
+   * @template T
+   * @param {Promise<T>} read
+   */
+  async #asProgress(read) {
     const response = await read;
     this.#calls.keyQueues.answered();
     return response;
