@@ -16,6 +16,9 @@ export class Refusal {
   }
 }
 
+/** The answer of a proxy that has no route for a call. */
+export const NOT_FOUND = {};
+
 /** What it answers unless a test says something else. A function gets the request. `undefined`: no answer. */
 const ANSWERS = {
   Members: { term: "1" },
@@ -66,7 +69,7 @@ export async function startMock(context, { delayMs = 0, ...changes } = {}) {
     const answer = typeof answers[method] === "function" ? answers[method](request) : answers[method];
     if (delayMs > 0 && method !== "Members") await sleep(delayMs);
     if (answer === undefined || stream.destroyed) return;
-    stream.respond({ ":status": answer instanceof Refusal ? 400 : 200 });
+    stream.respond({ ":status": answer instanceof Refusal ? 400 : answer === NOT_FOUND ? 404 : 200 });
     const text = JSON.stringify(answer);
     stream.end(["Scan", "Read", "Count"].includes(method) ? Buffer.concat([envelope(text), envelope("{}", 2)]) : text);
   });
