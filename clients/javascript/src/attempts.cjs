@@ -1,4 +1,7 @@
-// Decides what follows when an attempt of a call fails. No clock, no chance and no sockets: all of these are arguments.
+// Decides what follows when an attempt of a call fails. It has no sockets, and takes the time and random numbers as arguments.
+//
+// A write ends as `NotApplied` only if none of its attempts can have been applied. For example, attempt 1 loses its connection, and attempt 2
+// is refused with `DENIED`. Attempt 1 may have arrived, so the call ends with `OutcomeUnknown`.
 
 "use strict";
 
@@ -41,19 +44,12 @@ const NEXT_BY_CODE = {
 };
 
 /**
- * What differs in a scan that has returned nothing yet, and in a watch: while a cluster is upgraded, some servers do not know watches.
- * @type {Record<"scan" | "watch", Record<string, Next>>}
- */
-const NEXT_IN = { scan: { SCAN_LOST: "elsewhere" }, watch: { UNSUPPORTED: "elsewhere" } };
-
-/**
  * @typedef {object} FailedFacts
  * @property {Next} next
  * @property {string} server
  * @property {boolean} maybeApplied whether this attempt may have changed the map, or may still
  * @property {boolean} isTimeout
  * @property {boolean} isUnresolved whether the server's name could not be looked up, because no name server responds
- * @property {number} httpStatus of a response that is no success, or 0
  * @property {string} code
  * @property {string} field
  * @property {number} limit
@@ -76,7 +72,6 @@ class Failed extends Error {
       maybeApplied: false,
       isTimeout: false,
       isUnresolved: false,
-      httpStatus: 0,
       code: "",
       field: "",
       limit: 0,
@@ -91,9 +86,9 @@ class Failed extends Error {
     return new Failed(this.message, { ...this.facts, ...facts });
   }
 
-  /** The same failure, as it counts in such a call. @param {"scan" | "watch"} kind */
-  in(kind) {
-    return this.with({ next: NEXT_IN[kind][this.facts.code] ?? this.facts.next });
+  /** The same failure, as it counts in a scan: another server can start a lost scan again. */
+  inScan() {
+    return this.facts.code === "SCAN_LOST" ? this.with({ next: "elsewhere" }) : this;
   }
 
   /** What a call ends with that was stopped outside of its attempts. @param {boolean} [maybeApplied] */
@@ -104,7 +99,7 @@ class Failed extends Error {
   /**
    * The server says why not.
    * @param {string} server
-   * @param {import("./protocol.cjs").Failure} failure
+   * @param {import("./network/protocol.cjs").Failure} failure
    */
   static refused(server, { reason, isNotApplied, code, field, limit, retryAfterMs }) {
     return new Failed(reason, {
@@ -135,8 +130,8 @@ class Attempts {
   #tooSlow = 0;
   #maybeApplied = false;
   #isOutOfTime = false;
-  /** @type {Failed | undefined} */
-  #told;
+  /** The failure that the error of the call will report. @type {Failed | undefined} */
+  #reported;
 
   /** @param {{ now: number, isWrite: boolean, timeoutMs: number, attemptTimeoutMs: number }} call */
   constructor({ now, isWrite, timeoutMs, attemptTimeoutMs }) {
@@ -188,7 +183,7 @@ class Attempts {
     if (server) this.#sent += 1;
     this.#maybeApplied ||= this.#isWrite && maybeApplied;
     // What a server said, or why none was reached, tells more than that time ran out.
-    if (!this.#told || !isTimeout) this.#told = failed;
+    if (!this.#reported || !isTimeout) this.#reported = failed;
     if (next === "end") return undefined;
     // In a new session, the servers would not recognize the write, and could apply it twice.
     if (next === "new session" && this.#maybeApplied) return undefined;
@@ -212,10 +207,10 @@ class Attempts {
 
   /** What the call ends with after its last failure. */
   error() {
-    const told = this.#told ?? new Failed("the call was not tried");
-    const { next, server, code, field, limit, cause } = told.facts;
-    const gaveUp = this.#isOutOfTime && !(told.facts.isTimeout && next === "stop");
-    const reason = gaveUp ? `${told.message}; gave up after ${this.#timeoutMs} ms` : told.message;
+    const reported = this.#reported ?? new Failed("the call was not tried");
+    const { next, server, code, field, limit, cause } = reported.facts;
+    const gaveUp = this.#isOutOfTime && !(reported.facts.isTimeout && next === "stop");
+    const reason = gaveUp ? `${reported.message}; gave up after ${this.#timeoutMs} ms` : reported.message;
     const facts = { reason, code, field, limit, server, attempts: this.#sent, isFinal: next === "end", cause };
     return new (this.#maybeApplied ? OutcomeUnknown : NotApplied)(facts);
   }

@@ -46,16 +46,11 @@ class Calls {
     return calls;
   }
 
-  /** The same calls, but they do not wait for their turn: a lock would be lost meanwhile. @returns {Calls} */
+  /** The same calls, but they bypass the throttle: a lock could be lost while its renewal waits there. @returns {Calls} */
   get atOnce() {
     const calls = this.inMap(this.#map);
     calls.#isAtOnce = true;
     return calls;
-  }
-
-  /** The cluster that these calls go to. */
-  get home() {
-    return this.#runner.network.home;
   }
 
   /** Calls on behalf of several clients that share the connections, which do not end with any one of them. @returns {Calls} */
@@ -234,7 +229,7 @@ class Calls {
    */
   watcher() {
     const runner = this.#runner;
-    /** @type {import("./connection.cjs").Connection | undefined} */
+    /** @type {import("./network/connection.cjs").Connection | undefined} */
     let connection;
     return async (message, options) => {
       let isSlow = false;
@@ -249,9 +244,7 @@ class Calls {
             connection = undefined;
             if (!(error instanceof Failed)) throw error;
             isSlow = error.facts.isTimeout && !error.facts.code && asked.isOpen;
-            const failed = error.in("watch");
-            runner.network.learn(asked, failed);
-            throw failed;
+            throw error;
           }
         });
         return { page, isSlow: false };

@@ -5,24 +5,24 @@
 const process = require("node:process");
 const { kindOf, refuseMore, requireArray, requireInteger, requireOptions, withoutIndex } = require("./arguments.cjs");
 const { Calls } = require("./calls.cjs");
-const { Secrets } = require("./credentials.cjs");
 const { CALL_OPTIONS, READ_OPTIONS, entryIn, freshness, hasRevision, keyMessage, put, putMessage, rangeMessage } = require("./data.cjs");
-const { readEndpoints } = require("./endpoints.cjs");
 const { readVariables } = require("./environment.cjs");
 const { reveal } = require("./isolation.cjs");
 const { withJson } = require("./json.cjs");
 const { take } = require("./lock.cjs");
-const { Mirror } = require("./mirror.cjs");
+const { Secrets } = require("./network/credentials.cjs");
+const { readEndpoints } = require("./network/endpoints.cjs");
 const { refuseInTransactions } = require("./outside.cjs");
 const { Runner } = require("./runner.cjs");
 const { Scan, scanOf } = require("./scan.cjs");
 const { run, runWhenTrue } = require("./transaction.cjs");
 const { Coding } = require("./typed/coding.cjs");
-const { TypedMap } = require("./typed/map.cjs");
 const { refuseNested } = require("./typed/draft.cjs");
-const { transactMaps } = require("./typed/transactions.cjs");
-const { Watch } = require("./watch.cjs");
-const { Watching } = require("./watching.cjs");
+const { TypedMap } = require("./typed/map.cjs");
+const { transactMaps } = require("./typed/tx.cjs");
+const { Mirror } = require("./watch/mirror.cjs");
+const { Watch } = require("./watch/watch.cjs");
+const { Watching } = require("./watch/watching.cjs");
 
 /** @typedef {import("./data.cjs").Data} Data */
 /** @typedef {import("./data.cjs").Entry} Entry */
@@ -49,7 +49,7 @@ const { Watching } = require("./watching.cjs");
  * @property {string | Uint8Array} [certificate] The certificate of this client, in PEM.
  * @property {string | Uint8Array} [key] The private key of that certificate, in PEM.
  * @property {string} [token] The token of a user, instead of a certificate.
- * @property {string} [tokenFile] The path of a file with that token. The client reads it again for each new connection.
+ * @property {string} [tokenFile] The path of a file with that token, in UTF-8. The client reads it again for each new connection.
  */
 
 /**
@@ -281,9 +281,9 @@ class Client {
     requireOptions("typed(name, options)", arguments, 1, ["keys", "parse", "codec"]);
     const calls = this.#calls.inMap(name);
     const client = new Client(/** @type {any} */ (calls), this.#defaults);
-    /** @type {import("./typed/updates.cjs").Source["transact"]} */
+    /** @type {import("./typed/map.cjs").Source["transact"]} */
     const transact = (...given) => transactMaps(calls, "transact(function, options)", given);
-    return new TypedMap({ client, calls, name, timeoutMs: this.#defaults.timeoutMs, transact }, new Coding(name, options));
+    return new TypedMap({ client, calls, name, transact }, new Coding(name, options));
   }
 
   /**

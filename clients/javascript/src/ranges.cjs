@@ -8,14 +8,14 @@ const { NotApplied } = require("./errors.cjs");
 const { FIRST_PAGE_BYTES, Loop } = require("./loop.cjs");
 const { Limit } = require("./waiting.cjs");
 
-// How long loops use `Map/Scan` at a server where `Ranges/Read` does not work.
+// How long loops use `Map/Scan` at an address whose proxy holds back `Ranges/Read`.
 const UNPACED_MS = 60_000;
 const COUNT_RESTARTS_MAX = 3;
 
 const READ = { isWrite: false, bytes: 0 };
 
 /** @typedef {import("./client.cjs").CallOptions} CallOptions */
-/** @typedef {import("./connection.cjs").Connection} Connection */
+/** @typedef {import("./network/connection.cjs").Connection} Connection */
 /** @typedef {import("./runner.cjs").Call} Call */
 /** @typedef {import("./runner.cjs").Message} Message */
 /**
@@ -87,24 +87,10 @@ class Ranges {
         while (!counted.done) counted = await this.#next(stream, options);
         return Number(counted.keys ?? 0);
       } catch (error) {
-        if (!(error instanceof NotApplied)) throw error;
-        if (error.code === "UNSUPPORTED") return await this.#countByScan(message, options);
-        if (!stream || error.isFinal || restarts === COUNT_RESTARTS_MAX) throw error;
+        if (!stream || !(error instanceof NotApplied) || error.isFinal || restarts === COUNT_RESTARTS_MAX) throw error;
       } finally {
         stream?.close();
       }
-    }
-  }
-
-  /** @param {import("./loop.cjs").ScanMessage} message @param {CallOptions} options */
-  async #countByScan(message, options) {
-    const loop = this.loop({ ...message, keysOnly: true }, options);
-    try {
-      let count = 0;
-      for (let entries; (entries = await loop.nextPage()); ) count += entries.length;
-      return count;
-    } finally {
-      loop.close();
     }
   }
 
@@ -123,7 +109,7 @@ class Ranges {
     });
   }
 
-  /** Falls back to `Map/Scan` for an older server, and for a proxy that waits for the end of a request. @param {Call} call @param {Message} scan */
+  /** Falls back to `Map/Scan` behind a proxy that waits for the end of a request. @param {Call} call @param {Message} scan */
   async #openLoop(call, scan) {
     const { unpacedUntil } = this.#runner;
     const connection = await this.#pick(call, scan);
@@ -132,12 +118,12 @@ class Ranges {
     try {
       // Until the proxy is known, half of the call's time is left for the fallback.
       const timeoutMs = Math.min(call.attempts.attemptTimeoutMs(now), connection.isDuplex ? Infinity : call.attempts.timeoutMs / 2);
-      return await open(connection, "Ranges/Read", { scan, pageBytes: FIRST_PAGE_BYTES }, timeoutMs, call.limit);
+      return await open(connection, "Ranges/Read", scan, timeoutMs, call.limit);
     } catch (error) {
       if (!(error instanceof Failed)) throw error;
       const { code, next } = error.facts;
       const isBuffered = !code && next === "elsewhere" && connection.isOpen && !connection.isDuplex;
-      if (code !== "UNSUPPORTED" && !isBuffered) {
+      if (!isBuffered) {
         this.#learn(connection, error);
         throw error;
       }
@@ -186,9 +172,10 @@ class Ranges {
 async function open(connection, method, message, timeoutMs, outer) {
   const limit = new Limit(timeoutMs, "elsewhere", outer);
   const isPaced = method === "Ranges/Read";
+  const text = connection.home.encode(message);
   let stream;
   try {
-    stream = connection.stream(method, connection.home.encode(message), isPaced, timeoutMs);
+    stream = connection.stream(method, isPaced ? `{"scan":${text},"pageBytes":${FIRST_PAGE_BYTES}}` : text, isPaced, timeoutMs);
     return { stream, first: await stream.next(limit, () => limit.restart()), isPaced };
   } catch (error) {
     stream?.close();

@@ -1,12 +1,12 @@
-export { Changes };
 export { Limit };
-export { Room };
+export { Notifier };
+export { Semaphore };
 export { stopOnAbort };
 import { Failed } from "./attempts.cjs";
 /**
  * A time limit for what is waited for. It can also be stopped earlier.
  *
- * It does not use `AbortSignal` inside, in which listeners are looked for one by one: thousands of calls can wait at the same time.
+ * It is no `AbortSignal`, because that searches its listeners one by one, and thousands of calls can wait at the same time.
  */
 declare class Limit {
     #private;
@@ -41,30 +41,22 @@ declare class Limit {
  * @param {AbortSignal} signal
  */
 declare function stopOnAbort(limit: Limit, signal: AbortSignal): () => void;
-/** Something that changes from time to time. */
-declare class Changes {
+/** Wakes all who wait for a change. */
+declare class Notifier {
     #private;
-    /** Resolves at the next change. @returns {Promise<void>} */
+    /** Resolves at the next `notify`. @returns {Promise<void>} */
     next(): Promise<void>;
     notify(): void;
 }
-export type Place = {
-    share: number;
-    enter: () => void;
-    isIn: boolean;
-    isGone: boolean;
-    next: Place | undefined;
-};
-/** @typedef {{ share: number, enter: () => void, isIn: boolean, isGone: boolean, next: Place | undefined }} Place */
-/** Limits what is in progress at the same time. Others wait, in the order in which they came. */
-declare class Room {
+/** Limits what is in progress at the same time. Others wait, in order of arrival. */
+declare class Semaphore {
     #private;
     /** @param {number} size */
     constructor(size: number);
-    /** Takes a share if nobody has to wait for that. @param {number} share */
+    /** Takes a share if that needs no wait. @param {number} share */
     takeAtOnce(share: number): boolean;
     /** @param {number} share @param {Limit} limit */
     take(share: number, limit: Limit): Promise<void>;
-    /** Returns a share, and lets in who fits. @param {number} share */
+    /** Returns a share, and admits the waiters that fit now. @param {number} share */
     give(share: number): void;
 }

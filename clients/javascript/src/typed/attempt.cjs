@@ -1,8 +1,14 @@
-// One run of the function of `client.transact`: orders its steps, and decides whether its result counts.
+// One run of the function of a transaction: orders its steps, and decides whether its result counts.
+//
+// Steps on one key take effect in the order of their calls, awaited or not. A move or a range can touch any key, so all later steps wait for
+// it. For example, a function calls `tx.get(a)` and, without awaiting it, `tx.set(a, 2)`. The set waits for the read, so the get returns the
+// stored 1, and the commit writes 2.
+//
+// A conflict or a failed read *dooms* the attempt: it never commits, even if the function catches the error.
 
 "use strict";
 
-const { setImmediate: nextTurn } = require("node:timers/promises");
+const { setImmediate: nextIteration } = require("node:timers/promises");
 const { DecodeError } = require("../errors.cjs");
 const { checkNothingIsLost } = require("./moves.cjs");
 const { Objects, Slot } = require("./slot.cjs");
@@ -11,6 +17,7 @@ const USED_LATE = "tx was used after the function of the transaction had returne
 
 /** @typedef {import("./draft.cjs").Place} Place */
 /** @typedef {import("./slot.cjs").Typed} Typed */
+/** @typedef {{ place: Place, typed: Typed }} Located */
 /**
  * What a step has that runs alone.
  * @typedef {object} State
@@ -65,14 +72,34 @@ class Attempt {
     do await Promise.all(this.#pending);
     while (this.#pending.size > 0);
     // Whatever continues after a forgotten `await` does so now, and not after the commit.
-    await nextTurn();
+    await nextIteration();
     if (this.#doom) throw this.#doom.error;
     this.#state = "finished";
-    const slots = [...this.#slots.values()];
-    for (const slot of slots) slot.finish();
-    const drafts = this.namedSlots.map(({ draft }) => draft).filter(({ place, exists }) => place.key || exists);
-    checkNothingIsLost(slots.flatMap(({ removed }) => removed), slots.flatMap(({ inserted }) => inserted));
-    return { result, drafts };
+    for (const slot of this.#slots.values()) slot.finish();
+    return { result, drafts: this.#drafts() };
+  }
+
+  /**
+   * Like `run`, for a synchronous function whose keys are read already. It finishes the slots whose values it may have changed in place.
+   * @template R
+   * @param {Located[]} keys
+   * @param {(slots: Slot[]) => R} change
+   */
+  runNamed(keys, change) {
+    const slots = keys.map(({ place, typed }) => {
+      const slot = this.#slot(place, typed);
+      slot.isKnown = slot.wasRead = true;
+      slot.read(this.#snapshot.use(place));
+      return slot;
+    });
+    const result = change(slots);
+    return { result, drafts: this.#drafts() };
+  }
+
+  /** What the commit checks and writes. Throws if that would lose unknown fields. */
+  #drafts() {
+    checkNothingIsLost([...this.#slots.values()]);
+    return this.namedSlots.map(({ draft }) => draft).filter(({ place, exists }) => place.key || exists);
   }
 
   /** Dooms the attempt, and returns the first reason for that. @param {unknown} error */
@@ -98,7 +125,7 @@ class Attempt {
     else this.#write(place, typed, step);
   }
 
-  /** Returns whether the source exists. @param {{ place: Place, typed: Typed }} source @param {{ place: Place, typed: Typed }} target */
+  /** Returns whether the source exists. @param {Located} source @param {Located} target */
   move(source, target) {
     /** @param {Slot} slot */
     const move = (slot) => {
@@ -194,9 +221,7 @@ class Attempt {
 
   /** @param {Place} place @param {Typed} typed */
   #slot(place, typed) {
-    const slot = this.#slots.get(place.name) ?? new Slot(place, typed, this.#objects);
-    this.#slots.set(place.name, slot);
-    return slot;
+    return this.#slots.getOrInsertComputed(place.name, () => new Slot(place, typed, this.#objects));
   }
 
   /** @template T @param {Slot} slot @param {(slot: Slot) => T} step */

@@ -1,4 +1,8 @@
 // The updates of one client that wait for the same key. They share a read and a commit, and their functions run in order of arrival.
+//
+// A caller learns the result of its function only after the commit has succeeded. For example, three updates add 1 to a key that holds 5. One
+// read returns 5, the functions make 6, 7 and 8 of it, and one commit writes 8. If another client has written 10 meanwhile, all three
+// functions run again, and their callers get 11, 12 and 13.
 
 "use strict";
 
@@ -29,9 +33,9 @@ class Batch {
   /** Callers can join until the first function runs. */
   #isOpen = true;
   #hasLateCallers = false;
-  /** Ends what the batch waits for. */
+  /** Stopping it cancels the current request, or the wait in the queue. */
   #request = new Limit(Infinity, "stop");
-  /** The clock of the callers stops while a request waits for other calls of the client, as for any call. */
+  /** As for any call, the time that a request waits in the throttle does not count against the timeouts of the callers. */
   #stoppedMs = 0;
   /** @type {number | undefined} */
   #stoppedAt;
@@ -54,7 +58,7 @@ class Batch {
   /** @param {import("./store.cjs").Requests} calls @param {import("./draft.cjs").Place} place */
   constructor(calls, place) {
     this.#calls = calls;
-    this.#rounds = new Rounds(calls, [place]);
+    this.#rounds = new Rounds(calls, place);
   }
 
   /** @param {import("./caller.cjs").Update} update */
@@ -90,8 +94,7 @@ class Batch {
     const deadline = callers.reduce((latest, caller) => Math.max(latest, caller.deadline), 0);
     this.#hasLateCallers = false;
     try {
-      const [draft] = await this.#send(callers[0], deadline - this.#now(), (options) => this.#rounds.read(options));
-      return draft;
+      return await this.#send(callers[0], deadline - this.#now(), (options) => this.#rounds.read(options));
     } catch (error) {
       if (!(error instanceof RaftmapError) || error.isFinal) throw error;
       const isBusy = this.#rounds.conflicts > 0 && ranOutOfTime(error);
@@ -133,7 +136,7 @@ class Batch {
     for (const caller of written) caller.waitUntil(now + caller.update.options.timeoutMs);
     const timeoutMs = Math.max(...ran.map(({ update }) => update.options.timeoutMs));
     try {
-      const succeeded = await this.#send(ran[0], timeoutMs, (options) => this.#rounds.write([draft], options, this.#hasLateCallers));
+      const succeeded = await this.#send(ran[0], timeoutMs, (options) => this.#rounds.write(draft, options, this.#hasLateCallers));
       if (!succeeded) return this.#prepareRetry(ran);
       for (const caller of ran) if (caller.outcome) this.#end(caller, caller.outcome);
       this.#sizeMax = Math.min(2 * this.#sizeMax, CALLERS_MAX);
@@ -199,7 +202,7 @@ class Batch {
 
   /** @param {Caller} caller */
   #tooBusy({ update }) {
-    return this.#rounds.gaveUp(update.describe, update.options.timeoutMs);
+    return this.#rounds.gaveUp(update.describe(), update.options.timeoutMs);
   }
 }
 

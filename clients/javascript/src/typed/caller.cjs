@@ -6,7 +6,7 @@ const { AsyncResource } = require("node:async_hooks");
 const { Failed, TIMEOUT_MAX } = require("../attempts.cjs");
 const { Limit } = require("../waiting.cjs");
 
-/** A request that ends at the same time as its caller fails first, because its error tells more. */
+/** A caller times out this much later than its request, because the error of the request says more. */
 const GRACE_MS = 25;
 
 /**
@@ -22,10 +22,7 @@ class Caller {
   #onStop;
   /** The function sees the `AsyncLocalStorage` of its caller. */
   #context = new AsyncResource("raftmap.update");
-  /** @type {(value: any) => void} */
-  #resolve = () => {};
-  /** @type {(error: unknown) => void} */
-  #reject = () => {};
+  #result = Promise.withResolvers();
   /** @type {Limit | undefined} */
   #timer;
   #until = 0;
@@ -46,7 +43,7 @@ class Caller {
     this.#now = now;
     this.#onStop = onStop;
     this.deadline = now() + update.options.timeoutMs;
-    this.result = new Promise((resolve, reject) => ([this.#resolve, this.#reject] = [resolve, reject]));
+    this.result = this.#result.promise;
   }
 
   start() {
@@ -85,8 +82,8 @@ class Caller {
     this.isOver = true;
     this.#timer?.end();
     this.#leave();
-    if ("value" in outcome) this.#resolve(outcome.value);
-    else this.#reject(outcome.error);
+    if ("value" in outcome) this.#result.resolve(outcome.value);
+    else this.#result.reject(outcome.error);
   }
 
   #startTimer() {

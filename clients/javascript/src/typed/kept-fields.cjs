@@ -2,6 +2,9 @@
 //
 // `stored` was read. `before` is what the type made of it, and `after` is the result of the function. So a field that only `stored` has is
 // unknown to the type, and a part that is the same in `before` and `after` keeps its stored form.
+//
+// For example, `stored` is {"n":1,"price":2.50,"x":0}, `before` is {"n":1,"price":2.5}, and `after` is {"n":2,"price":2.5}. The merge is
+// {"n":2,"price":2.50,"x":0}.
 
 "use strict";
 
@@ -73,10 +76,7 @@ function mergeArrays(stored, before, after, path, rules) {
   }
   /** The positions of equal items in `before`, and how many of them `after` has. @type {Map<string, { positions: number[], used: number }>} */
   const groups = new Map();
-  before.forEach((item, at) => {
-    const text = textOf(item, "fields");
-    if (!groups.get(text)?.positions.push(at)) groups.set(text, { positions: [at], used: 0 });
-  });
+  before.forEach((item, at) => groups.getOrInsert(textOf(item, "fields"), { positions: [], used: 0 }).positions.push(at));
   const origins = after.map((item) => {
     const group = groups.get(textOf(item, "fields"));
     return group?.positions[group.used++];

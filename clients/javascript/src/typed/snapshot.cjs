@@ -1,4 +1,8 @@
-// The reads of one attempt of a transaction. They come one by one, but all hold at one revision.
+// The reads of one attempt of a transaction. They come one by one, but all that the function sees holds at one revision.
+//
+// For example, the function reads a at revision 10, and then b at revision 12. If b was last set at 9, it had the same value at 10, and fits.
+// If b was set at 11 or is absent, a and b are read again together. If a is unchanged, the snapshot moves to the new revision. Otherwise,
+// the attempt ends with a `Conflict`.
 
 "use strict";
 
@@ -15,7 +19,6 @@ const { merge, nameOf } = require("./listing.cjs");
  * @property {(places: Place[], spans: Span[]) => Promise<import("./store.cjs").Read>} read
  * @property {(query: Query, limit: number) => Promise<import("./listing.cjs").Page>} scan
  * @property {(places: Place[]) => Promise<void>} checkFits
- * @property {() => boolean} hasRanges Whether the servers are known to have conditions on ranges.
  */
 
 /** The default limit of a response. */
@@ -70,6 +73,11 @@ class Snapshot {
    */
   async get(place) {
     if (!this.#known.has(place.name)) await this.#request(place);
+    return this.use(place);
+  }
+
+  /** The entry of a key that is read already. Later reads have to fit it. @param {Place} place */
+  use(place) {
     const known = /** @type {Known} */ (this.#known.get(place.name));
     known.isUsed = true;
     return known.entry;
@@ -88,10 +96,10 @@ class Snapshot {
       const listing = merge(query, page, written);
       // If an earlier condition on this part still holds, the same number means the same keys.
       const name = `${listing.storedCount} keys ${nameOf(listing.read)}`;
-      if (!this.#ranges.has(name)) this.#ranges.set(name, { span: listing.read, keys: listing.storedCount, revision, countOnly: false });
+      this.#ranges.getOrInsert(name, { span: listing.read, keys: listing.storedCount, revision, countOnly: false });
       this.#revision ??= revision;
-      // Servers that are too old, and too many ranges, would otherwise fail a function that only reads only while others write.
-      if (revision !== this.#revision || !this.#reader.hasRanges() || this.#ranges.size > RANGES_MAX) await this.#readTogether([]);
+      // Too many ranges must always fail. Otherwise, a function that only reads would fail only while others write.
+      if (revision !== this.#revision || this.#ranges.size > RANGES_MAX) await this.#readTogether([]);
       return listing;
     });
   }

@@ -3,15 +3,14 @@
 "use strict";
 
 const { randomBytes } = require("node:crypto");
-const { Failed, wasHeld } = require("../attempts.cjs");
+const { wasHeld } = require("../attempts.cjs");
 const { Entry, entryIn } = require("../data.cjs");
 const { NotApplied } = require("../errors.cjs");
 
+/** After this many conflicts, a call asks the leader for a turn. */
+const CONFLICTS_BEFORE_TURN = 2;
 const RELEASE_TIMEOUT_MS = 1000;
 const SCAN_LIMIT_MAX = 2 ** 32 - 1;
-
-/** The clusters that have answered a call of `RangeTransactions`. @type {WeakSet<object>} */
-const withRanges = new WeakSet();
 
 /** @typedef {import("./listing.cjs").Span} Span */
 /** @typedef {import("./draft.cjs").Place} Place */
@@ -37,7 +36,6 @@ const withRanges = new WeakSet();
  * @property {(name: string) => Requests} inMap
  * @property {Requests} atOnce
  * @property {Requests} shared
- * @property {import("../home.cjs").Home} home
  * @property {string} map
  * @property {number} timeoutMs
  * @property {import("./key-queues.cjs").KeyQueues} keyQueues
@@ -47,28 +45,21 @@ const withRanges = new WeakSet();
 /** An entry for each key and a state for each range, at one revision. @typedef {{ revision: bigint, entries: (Entry | undefined)[], ranges?: RangeState[] }} Read */
 /** Holds if the span has so many keys and, unless `countOnly`, none is newer. @typedef {{ span: Span, keys: number, revision: bigint, countOnly: boolean }} RangeCondition */
 
-/** @template T @param {T[]} items @param {(item: T) => string} mapOf */
-function byMap(items, mapOf) {
-  /** @type {Map<string, T[]>} */
-  const groups = new Map();
-  for (const item of items) {
-    if (!groups.get(mapOf(item))?.push(item)) groups.set(mapOf(item), [item]);
-  }
-  return [...groups];
-}
+/** In order of the first appearance of each map. @template {{ map: string }} T @param {T[]} items */
+const byMap = (items) => Map.groupBy(items, ({ map }) => map);
 
 /** The entries of a response to a request that has named the keys map by map. @param {Place[]} places @param {any} response @returns {Read} */
 function readOf(places, { revision = 0, results }) {
-  const requested = byMap(places, ({ map }) => map).flatMap(([, ofMap]) => ofMap);
+  const requested = [...byMap(places).values()].flat();
   const found = new Map(requested.map((place, at) => [place, entryIn(results[at])]));
   return { revision: BigInt(revision), entries: places.map((place) => found.get(place)) };
 }
 
-/** The keys by map, in order of their first appearance. @param {Place[]} places */
-const keysOf = (places) => new Map(byMap(places, ({ map }) => map).map(([map, ofMap]) => [map, ofMap.map(({ key }) => key)]));
+/** @param {Place[] | undefined} places */
+const keysOf = (places) => places?.map(({ key }) => key);
 
 /** @param {Place[]} places */
-const mapKeysOf = (places) => Array.from(keysOf(places), ([map, keys]) => ({ map, keys }));
+const mapKeysOf = (places) => Array.from(byMap(places), ([map, ofMap]) => ({ map, keys: keysOf(ofMap) }));
 
 /** @param {Span} span */
 const boundsOf = ({ start, end }) => ({ start: Buffer.from(start, "latin1").toString("base64"), end: Buffer.from(end, "latin1").toString("base64") });
@@ -76,46 +67,43 @@ const boundsOf = ({ start, end }) => ({ start: Buffer.from(start, "latin1").toSt
 /** @param {Span} span */
 const mapRangeOf = (span) => ({ map: span.map, ...boundsOf(span) });
 
-/** @param {Change[]} drafts */
+/** @param {Change[]} drafts of one map */
 function changesOf(drafts) {
-  return byMap(drafts, ({ place }) => place.map).map(([map, ofMap]) => {
-    const changes = ofMap.map((draft) => draft.changes);
-    return { map: map || undefined, conditions: changes.flatMap(({ conditions }) => conditions), then: changes.flatMap(({ then }) => then) };
-  });
+  const [conditions, then] = /** @type {object[][]} */ ([[], []]);
+  for (const { changes } of drafts) {
+    conditions.push(...changes.conditions);
+    then.push(...changes.then);
+  }
+  return { map: drafts[0].place.map || undefined, conditions, then };
 }
 
 class Store {
   #calls;
   /** @type {string | undefined} */
   #turn;
-  /** False once a server has turned out to know only `Transactions/Hold`. */
-  #canTake = true;
 
   /** @param {Requests} calls */
   constructor(calls) {
     this.#calls = calls.inMap("");
   }
 
-  get hasTurn() {
+  get #hasTurn() {
     return this.#turn !== undefined;
   }
 
-  /** Whether the servers are known to have conditions on ranges. */
-  get hasRanges() {
-    return withRanges.has(this.#calls.home);
-  }
-
-  /** The writes that wait for this turn may take up all the room for calls. */
+  /** In a turn, requests bypass the throttle: the writes that wait for this turn may have filled it. */
   get #requests() {
-    return this.hasTurn ? this.#calls.atOnce : this.#calls;
+    return this.#hasTurn ? this.#calls.atOnce : this.#calls;
   }
 
   /** @param {Place[]} places @param {RequestOptions} options @returns {Promise<Read>} */
   async read(places, options) {
     if (places.length === 0) return await this.#calls.answer({ revision: 0n, entries: [] });
     const [{ map }] = places;
-    if (places.some((place) => place.map !== map)) return readOf(places, await this.#readMaps("Transactions/Get", places, options));
-    const { revision = 0, results } = await this.#requests.read("Map/Get", { map: map || undefined, keys: places.map(({ key }) => key) }, options);
+    if (places.some((place) => place.map !== map)) {
+      return readOf(places, await this.#requests.read("Transactions/Get", { maps: mapKeysOf(places) }, options));
+    }
+    const { revision = 0, results } = await this.#requests.read("Map/Get", { map: map || undefined, keys: keysOf(places) }, options);
     return { revision: BigInt(revision), entries: results.map(entryIn) };
   }
 
@@ -123,7 +111,6 @@ class Store {
   async readWithRanges(places, spans, options) {
     if (spans.length === 0) return await this.read(places, options);
     const response = await this.#requests.read("RangeTransactions/Get", { maps: mapKeysOf(places), ranges: spans.map(mapRangeOf) }, options);
-    withRanges.add(this.#calls.home);
     /** @type {{ keys?: string, newestRevision?: string }[]} */
     const states = response.ranges;
     return { ...readOf(places, response), ranges: states.map(({ keys = 0, newestRevision = 0 }) => ({ keys: Number(keys), newestRevision: BigInt(newestRevision) })) };
@@ -142,35 +129,19 @@ class Store {
    * @param {Place[]} written what the commit will probably write, so that the turn waits for others that read it
    * @param {Span[]} spans the ranges that will be read
    * @param {RequestOptions} options
+   * @returns {Promise<Read>}
    */
   async takeTurn(read, written, spans, options) {
+    const [reads, writes, ranges] = [byMap(read), byMap(written), byMap(spans)];
+    const names = new Set([...reads.keys(), ...writes.keys(), ...ranges.keys()]);
+    const maps = Array.from(names, (map) => ({ map, read: keysOf(reads.get(map)), written: keysOf(writes.get(map)), ranges: ranges.get(map)?.map(boundsOf) }));
     try {
-      return await this.#takeOrHold(read, written, spans, options);
+      return readOf(read, await this.#calls.readAnew("Turns/Take", (send) => this.#take(send, maps), options));
     } catch (error) {
-      // The written keys may exceed a limit. `Hold` also reads them, for which the user may have no right.
+      // The written keys are a guess from earlier attempts, so their number or the user's rights must not fail the call.
       if (!(error instanceof NotApplied && ["DENIED", "TOO_LARGE"].includes(error.code) && written.length > 0)) throw error;
-      return await this.#takeOrHold(read, [], spans, options);
+      return await this.takeTurn(read, [], spans, options);
     }
-  }
-
-  /** @param {Place[]} read @param {Place[]} written @param {Span[]} spans @param {RequestOptions} options @returns {Promise<Read>} */
-  async #takeOrHold(read, written, spans, options) {
-    if (this.#canTake || spans.length > 0) {
-      const [reads, writes, ranges] = [keysOf(read), keysOf(written), new Map(byMap(spans, ({ map }) => map))];
-      const names = new Set([...reads.keys(), ...writes.keys(), ...ranges.keys()]);
-      const maps = Array.from(names, (map) => ({ map, read: reads.get(map), written: writes.get(map), ranges: ranges.get(map)?.map(boundsOf) }));
-      try {
-        return readOf(read, await this.#calls.readAnew("Turns/Take", (send) => this.#take(send, maps), options));
-      } catch (error) {
-        if (!isUnsupported(error) || spans.length > 0) throw error;
-        this.#canTake = false;
-      }
-    }
-    const places = [...new Map([...read, ...written].map((place) => [place.name, place])).values()];
-    const response = await this.#readMaps("Transactions/Hold", places, options);
-    this.#turn = response.turn;
-    const { revision, entries } = readOf(places, response);
-    return { revision, entries: entries.slice(0, read.length) };
   }
 
   /** One attempt. Each has its own ID, because the release of one that has failed may arrive after the next. @param {Send} send @param {object[]} maps */
@@ -181,19 +152,10 @@ class Store {
       this.#turn = response.turn;
       return response;
     } catch (error) {
-      // A proxy may not know the call either.
-      if (error instanceof Failed && (error.facts.code === "UNSUPPORTED" || error.facts.httpStatus === 404)) {
-        throw error.with({ code: "UNSUPPORTED", next: "end" });
-      }
       // The turn may have begun. The caller does not wait for this: its time may be over.
       void this.#end(turn);
       throw error;
     }
-  }
-
-  /** @param {string} method @param {Place[]} places @param {RequestOptions} options */
-  #readMaps(method, places, options) {
-    return this.#requests.read(method, { maps: mapKeysOf(places) }, options);
   }
 
   /**
@@ -204,8 +166,9 @@ class Store {
    */
   async commit(drafts, conditions, options) {
     const ranges = conditions.map(({ span, keys, revision, countOnly }) => ({ ...mapRangeOf(span), keys, revision: `${revision}`, countOnly }));
+    const maps = Array.from(Map.groupBy(drafts, ({ place }) => place.map).values(), changesOf);
     const [method, further] = ranges.length > 0 ? ["RangeTransactions/Commit", { ranges }] : ["Transactions/Commit", {}];
-    const { succeeded = false } = await this.#requests.write(method, { maps: changesOf(drafts), turn: this.#turn, ...further }, options);
+    const { succeeded = false } = await this.#requests.write(method, { maps, turn: this.#turn, ...further }, options);
     this.#turn = undefined;
     return /** @type {boolean} */ (succeeded);
   }
@@ -216,20 +179,16 @@ class Store {
   }
 
   /**
-   * Like `commit`, for one map and without a turn, which all releases of the server offer. After a conflict, it returns the new entries.
+   * Like `commit`, for keys of one map. Outside a turn, it shares a message with other calls, and returns the new entries after a conflict.
    * @param {import("./draft.cjs").Draft[]} drafts
    * @param {RequestOptions} options
-   * @returns {Promise<{ succeeded: boolean, entries: (Entry | undefined)[] }>}
+   * @returns {Promise<{ succeeded: boolean, found?: Read }>}
    */
   async commitInMap(drafts, options) {
-    const message = { ...changesOf(drafts)[0], otherwise: drafts.map(({ place }) => ({ get: place.key })) };
-    const { succeeded = false, results } = await this.#calls.write("Map/Txn", message, options).catch((error) => {
-      // The first release does not know conditions on the expiry, but cannot change one without a new revision either.
-      // During its upgrade, the newer servers refuse them.
-      if (!(error instanceof NotApplied && (error.field === "conditions.expected" || error.code === "UNSUPPORTED"))) throw error;
-      return this.#calls.write("Map/Txn", { ...message, conditions: message.conditions.filter((condition) => "revision" in condition) }, options);
-    });
-    return { succeeded, entries: succeeded ? [] : results.map(entryIn) };
+    if (this.#hasTurn) return { succeeded: await this.commit(drafts, [], options) };
+    const message = Object.assign(changesOf(drafts), { otherwise: drafts.map(({ place }) => ({ get: place.key })) });
+    const { succeeded = false, revision = 0, results } = await this.#calls.write("Map/Txn", message, options);
+    return { succeeded, found: succeeded ? undefined : { revision: BigInt(revision), entries: results.map(entryIn) } };
   }
 
   /** Ends a turn that no commit has ended. If that fails, the server ends it within seconds. */
@@ -254,21 +213,14 @@ function timedOut(reason) {
 /** Whether a request ran out of time without a sign of a failed server. After conflicts, those are the cause. @param {unknown} error */
 const ranOutOfTime = (error) => error instanceof NotApplied && (error.code === "DEADLINE" || wasHeld(error) || error.reason.startsWith("no response within"));
 
-/** @param {unknown} error @returns {error is NotApplied} */
-const isUnsupported = (error) => error instanceof NotApplied && error.code === "UNSUPPORTED";
-
-/** The error of a call that the servers do not know yet. @param {NotApplied} error @param {string} what such as "ttlMs needs" */
-const needsUpgrade = (error, what) => new NotApplied({ ...error, reason: `${what} newer servers: upgrade all servers of the cluster`, cause: error });
-
 /** The error of a transaction that deletes a range, and does not fit into one request. @param {NotApplied} error */
 function needsLimit(error) {
   const advice = `pass a limit, such as { limit: ${Math.min(Math.ceil(error.limit / 2) || Infinity, 1000)} }, and repeat the call until it returns 0`;
   return new NotApplied({ ...error, reason: `the range is too large for one atomic step, so nothing was deleted: ${advice}`, cause: error });
 }
 
-exports.isUnsupported = isUnsupported;
+exports.CONFLICTS_BEFORE_TURN = CONFLICTS_BEFORE_TURN;
 exports.needsLimit = needsLimit;
-exports.needsUpgrade = needsUpgrade;
 exports.ranOutOfTime = ranOutOfTime;
 exports.Store = Store;
 exports.timedOut = timedOut;

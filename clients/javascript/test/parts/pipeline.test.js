@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { EventEmitter } from "node:events";
 import { test } from "node:test";
 import { setImmediate as nextTurn } from "node:timers/promises";
-import { Pipelines } from "../../src/pipeline.cjs";
-import { envelope } from "../../src/protocol.cjs";
+import { Pipelines } from "../../src/network/pipeline.cjs";
+import { envelope } from "../../src/network/protocol.cjs";
 import { Limit } from "../../src/waiting.cjs";
 
 class Stream extends EventEmitter {
@@ -107,7 +107,7 @@ test("the time of a call starts again while a large response arrives", async () 
 
 test("a connection that is closing keeps no stream, but its calls finish", async () => {
   const { streams, pipelines, call } = start();
-  for (let turn = 0; turn < 2; turn += 1) {
+  for (let iteration = 0; iteration < 2; iteration += 1) {
     void call();
     await nextTurn();
   }

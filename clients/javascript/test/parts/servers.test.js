@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Failed } from "../../src/attempts.cjs";
-import { Servers } from "../../src/servers.cjs";
+import { Servers } from "../../src/network/servers.cjs";
 
 /** A response to `Members`, in which the leader has a star. */
 const members = (term, membershipIndex, addresses) => ({
@@ -21,7 +21,7 @@ const any = { isAnyRight: true, now: 0 };
 const down = new Failed("connect ECONNREFUSED");
 const wrongCa = new Failed("wrong CA", { next: "end" });
 
-test("the leader is asked, or any server in turn", () => {
+test("the leader is asked, or the servers round robin", () => {
   const servers = connected(["a:1"], members(1, 1, ["a:1", "b:1*"]), ["a:1", "b:1"]);
   assert.deepEqual([servers.pick(leader), servers.pick(leader)], ["b:1", "b:1"]);
   assert.deepEqual([servers.pick(any), servers.pick(any), servers.pick(any)], ["a:1", "b:1", "a:1"]);

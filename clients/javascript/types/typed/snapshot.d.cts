@@ -15,10 +15,6 @@ export type Reader = {
     read: (places: Place[], spans: Span[]) => Promise<import("./store.cjs").Read>;
     scan: (query: Query, limit: number) => Promise<import("./listing.cjs").Page>;
     checkFits: (places: Place[]) => Promise<void>;
-    /**
-     * Whether the servers are known to have conditions on ranges.
-     */
-    hasRanges: () => boolean;
 };
 /** The limit of a request. */
 declare const RANGES_MAX = 1000;
@@ -45,6 +41,8 @@ declare class Snapshot {
      * @param {Place} place
      */
     get(place: Place): Promise<import("../data.cjs").Entry | undefined>;
+    /** The entry of a key that is read already. Later reads have to fit it. @param {Place} place */
+    use(place: Place): import("../data.cjs").Entry | undefined;
     /**
      * The next page of a range, with the writes of the transaction. Rejects like `get`.
      * @param {Query} query

@@ -1,11 +1,12 @@
-export { isUnsupported };
+export { CONFLICTS_BEFORE_TURN };
 export { needsLimit };
-export { needsUpgrade };
 export { ranOutOfTime };
 export { Store };
 export { timedOut };
 import { Entry, entryIn } from "../data.cjs";
 import { NotApplied } from "../errors.cjs";
+/** After this many conflicts, a call asks the leader for a turn. */
+declare const CONFLICTS_BEFORE_TURN = 2;
 export type Span = import("./listing.cjs").Span;
 export type Place = import("./draft.cjs").Place;
 export type Limit = import("../waiting.cjs").Limit;
@@ -27,7 +28,6 @@ export type Requests = {
     inMap: (name: string) => Requests;
     atOnce: Requests;
     shared: Requests;
-    home: import("../home.cjs").Home;
     map: string;
     timeoutMs: number;
     keyQueues: import("./key-queues.cjs").KeyQueues;
@@ -52,9 +52,6 @@ declare class Store {
     #private;
     /** @param {Requests} calls */
     constructor(calls: Requests);
-    get hasTurn(): boolean;
-    /** Whether the servers are known to have conditions on ranges. */
-    get hasRanges(): boolean;
     /** @param {Place[]} places @param {RequestOptions} options @returns {Promise<Read>} */
     read(places: Place[], options: RequestOptions): Promise<Read>;
     /** @param {Place[]} places @param {Span[]} spans @param {RequestOptions} options @returns {Promise<Read>} */
@@ -67,6 +64,7 @@ declare class Store {
      * @param {Place[]} written what the commit will probably write, so that the turn waits for others that read it
      * @param {Span[]} spans the ranges that will be read
      * @param {RequestOptions} options
+     * @returns {Promise<Read>}
      */
     takeTurn(read: Place[], written: Place[], spans: Span[], options: RequestOptions): Promise<Read>;
     /**
@@ -79,14 +77,14 @@ declare class Store {
     /** Rejects if one request cannot name these keys. It sends conditions alone, which change nothing. @param {Place[]} places of one map @param {RequestOptions} options */
     checkFits(places: Place[], options: RequestOptions): Promise<void>;
     /**
-     * Like `commit`, for one map and without a turn, which all releases of the server offer. After a conflict, it returns the new entries.
+     * Like `commit`, for keys of one map. Outside a turn, it shares a message with other calls, and returns the new entries after a conflict.
      * @param {import("./draft.cjs").Draft[]} drafts
      * @param {RequestOptions} options
-     * @returns {Promise<{ succeeded: boolean, entries: (Entry | undefined)[] }>}
+     * @returns {Promise<{ succeeded: boolean, found?: Read }>}
      */
     commitInMap(drafts: import("./draft.cjs").Draft[], options: RequestOptions): Promise<{
         succeeded: boolean;
-        entries: (Entry | undefined)[];
+        found?: Read;
     }>;
     /** Ends a turn that no commit has ended. If that fails, the server ends it within seconds. */
     release(): Promise<void>;
@@ -95,9 +93,5 @@ declare class Store {
 declare function timedOut(reason: string): NotApplied;
 /** Whether a request ran out of time without a sign of a failed server. After conflicts, those are the cause. @param {unknown} error */
 declare const ranOutOfTime: (error: unknown) => boolean;
-/** @param {unknown} error @returns {error is NotApplied} */
-declare const isUnsupported: (error: unknown) => error is NotApplied;
-/** The error of a call that the servers do not know yet. @param {NotApplied} error @param {string} what such as "ttlMs needs" */
-declare const needsUpgrade: (error: NotApplied, what: string) => NotApplied;
 /** The error of a transaction that deletes a range, and does not fit into one request. @param {NotApplied} error */
 declare function needsLimit(error: NotApplied): NotApplied;
