@@ -56,7 +56,7 @@ class Orders:
                 continue
             if done.succeeded:
                 return
-            counted = done.entries[0].text if done.entries[0] else "nothing"
+            counted = done.entries[0].value_text if done.entries[0] else "nothing"
             if not (unknown and counted == str(taken + 1)):
                 raise RuntimeError(
                     f"{counter} is {counted}, but {taken} orders are acknowledged: one was lost, or taken twice"

@@ -31,7 +31,8 @@ def test_keys_and_values_are_text_or_bytes(client: Any) -> None:
     assert client.get("grüße".encode()) == Entry("grüße".encode(), b"hallo", revision)
     client.put(b"\x00\xff", b"\xfe")
     assert client.get(b"\x00\xff").value == b"\xfe"
-    assert (client.get("grüße").text, client.get("grüße").key_text) == ("hallo", "grüße")
+    assert (client.get("grüße").value_text, client.get("grüße").key_text) == ("hallo", "grüße")
+    assert client.get("grüße").text == "hallo", "the manual of 0.5.0 shows this name"
     client.put("empty", "")
     assert client.get("empty").value == b""
     assert client.get("missing") is None
@@ -141,7 +142,7 @@ def test_a_lock_is_renewed_and_a_number_added_to(client: Any) -> None:
     assert client.get("lock").expires_at_ms is None
 
     sums = client.transact([], [add("n", 5), add("n", -7)])
-    assert ([result.entry.text for result in sums.results], sums.entries) == (["5", "-2"], [])
+    assert ([result.entry.value_text for result in sums.results], sums.entries) == (["5", "-2"], [])
     with pytest.raises(TypeError):
         add("n", 2.9)
     with pytest.raises(NotApplied, match="not a whole number") as raised:
@@ -165,7 +166,7 @@ def test_a_scan_has_the_range_that_was_asked_for(client: Any) -> None:
     assert keys("b/", start=b"b/1\0") == ["b/2", "b/3"]
     assert keys("missing") == []
     assert [entry.value for entry in client.scan("b/", keys_only=True)] == [b"", b"", b""]
-    assert [entry.text for entry in client.scan("b/")] == ["1", "2", "3"]
+    assert [entry.value_text for entry in client.scan("b/")] == ["1", "2", "3"]
     with pytest.raises(ValueError, match="limit"):
         client.scan(limit=0)
 
@@ -189,7 +190,7 @@ def test_a_scan_is_a_list_for_those_who_want_one(servers: Servers) -> None:
         client.put_many({"list/1": "1", "list/2": "2"})
         scan = client.scan("list/")
         assert len(scan) == 2
-        assert scan[-1].text == "2"
+        assert scan[-1].value_text == "2"
         assert scan == list(client.scan("list/"))
         assert not client.scan("missing/")
         limited = client.scan("list/", limit=1)
@@ -200,9 +201,9 @@ def test_a_scan_is_a_list_for_those_who_want_one(servers: Servers) -> None:
 
 def test_a_stale_read_sees_the_revision_that_it_asks_for(client: Any) -> None:
     revision = client.put("a", "1")
-    assert client.get("a", stale=True, min_revision=revision).text == "1"
-    assert client.get_many(["a"], stale=True, min_revision=revision)[0].text == "1"
-    assert [entry.text for entry in client.scan("a", stale=True, min_revision=revision)] == ["1"]
+    assert client.get("a", stale=True, min_revision=revision).value_text == "1"
+    assert client.get_many(["a"], stale=True, min_revision=revision)[0].value_text == "1"
+    assert [entry.value_text for entry in client.scan("a", stale=True, min_revision=revision)] == ["1"]
 
 
 def test_an_error_has_the_reason_and_the_code_of_the_server(client: Any) -> None:

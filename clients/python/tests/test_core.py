@@ -45,6 +45,28 @@ def test_a_write_whose_response_is_lost_is_repeated_with_the_same_tag() -> None:
     assert [put["session"]["acknowledgedBelow"] for put in server.requests_of("Put")] == ["1"] * 4 + ["2"]
 
 
+def of_version(version: str) -> FakeServer:
+    return FakeServer(Members={"members": [{"id": "1"}, {"id": "2", "version": version}]}, Put=WRITTEN)
+
+
+@pytest.mark.parametrize("version", ["0.1.0", "0.4.0"])
+def test_a_server_before_0_5_gets_no_request(version: str) -> None:
+    old = of_version(version)
+    with pytest.raises(NotApplied, match=f"runs raftmap {version}: upgrade it to 0.5.0 or later") as error:
+        run(core(FakeIo({"a:1": old}), "a:1").call(PUT, None))
+    assert (error.value.code, error.value.server, error.value.is_final) == ("UNSUPPORTED", "a:1", True)
+    assert {name for name, _ in old.requests} == {"Members"}
+
+
+@pytest.mark.parametrize("version", ["0.5.0", "0.10.0", "1.0.0-rc.1"])
+def test_a_call_passes_from_an_old_server_to_a_newer_one(version: str) -> None:
+    old = of_version("0.4.0")
+    client = core(FakeIo({"a:1": old, "b:1": of_version(version)}), "a:1,b:1")
+    client._cluster._current = client._cluster.servers()[0]
+    assert run(client.call(PUT, None)) == 5
+    assert {name for name, _ in old.requests} == {"Members"}
+
+
 def test_a_new_session_takes_a_write_that_was_not_applied() -> None:
     sessions = in_turn({"sessionId": "7", "maxInFlight": 9}, {"sessionId": "8", "maxInFlight": 9})
     server = FakeServer(Put=in_turn(failure("SESSION_UNKNOWN", applied=None), WRITTEN), OpenSession=sessions)
@@ -362,11 +384,9 @@ def test_a_watch_leaves_a_server_that_is_silent_for_five_seconds() -> None:
 
 
 def test_a_watch_waits_for_servers_but_not_for_those_that_never_allow_it() -> None:
-    # While a cluster is upgraded, some servers know the call.
-    old = FakeServer(WatchPage=failure("UNSUPPORTED"))
     responses = in_turn(*[failure("NO_QUORUM")] * 100, page("a", through=7), failure("DENIED"), failure("UNSUPPORTED"))
-    io = FakeIo({"a:1": old, "b:1": FakeServer(WatchPage=responses)})
-    watch = watching(core(io, "a:1,b:1"), timeout=math.inf)
+    io = FakeIo({"a:1": FakeServer(WatchPage=responses)})
+    watch = watching(core(io, "a:1"), timeout=math.inf)
     assert keys_of(next(watch)) == (False, ["a"], 7)
     assert io.time > 10, "longer than any other call"
     for code in ("DENIED", "UNSUPPORTED"):

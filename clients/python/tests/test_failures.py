@@ -33,7 +33,7 @@ def test_a_stopped_leader_is_replaced(start: Start, kind: Any) -> None:
         servers.signal(stopped, signal.SIGSTOP)
         began = time.monotonic()
         assert client.put("a", "2") > first
-        assert client.get("a").text == "2"
+        assert client.get("a").value_text == "2"
         # It takes two seconds. The machine may be busy, but a client that only waits takes a minute.
         assert time.monotonic() - began < PATIENCE / 2
         servers.signal(stopped, signal.SIGCONT)
@@ -73,7 +73,7 @@ def test_no_write_is_lost_or_doubled_when_leaders_are_killed(start: Start) -> No
         finally:
             done.set()
         expected = [str(counted.result()) for counted in running]
-        assert [entry.text for entry in client.scan("counter/")] == expected
+        assert [entry.value_text for entry in client.scan("counter/")] == expected
 
 
 def _failed(running: list[Any]) -> bool:
@@ -151,7 +151,7 @@ def test_a_client_survives_the_restart_of_all_servers(start: Start, kind: Any) -
             servers.kill(id)
         for id in (1, 2, 3):
             servers.start(id, wait=False)
-        assert client.get("a").text == "1"
+        assert client.get("a").value_text == "1"
         client.put("a", "2")
 
 
@@ -248,7 +248,7 @@ def test_an_async_client_can_be_used_by_several_loops_and_processes(servers: Ser
 
     async def count() -> int | None:
         entry = await client.get("loops")
-        value = int(entry.text) + 1 if entry else 1
+        value = int(entry.value_text) + 1 if entry else 1
         return await client.compare_and_swap("loops", entry.revision if entry else 0, str(value))
 
     async def fork_and_count() -> None:
@@ -272,7 +272,7 @@ def test_an_async_client_can_be_used_by_several_loops_and_processes(servers: Ser
     async def finish() -> None:
         entry = await client.pop("loops")
         assert entry
-        assert entry.text == "4"
+        assert entry.value_text == "4"
         await client.close()
 
     asyncio.run(finish())
@@ -289,7 +289,7 @@ def test_many_tasks_and_a_cancelled_one(servers: Servers) -> None:
             await asyncio.gather(*writing, return_exceptions=True)
             assert all(task.cancelled() for task in writing)
             entries = [entry async for entry in client.scan("tasks/", end="tasks/c")]
-            assert [entry.text for entry in entries] == [str(number) for number in range(300)]
+            assert [entry.value_text for entry in entries] == [str(number) for number in range(300)]
             await client.delete_many([entry.key async for entry in client.scan("tasks/", keys_only=True)])
 
     asyncio.run(main())

@@ -125,15 +125,6 @@ def test_a_call_that_fails_in_its_turn_releases_it(call: str, ending: str) -> No
     assert len(taken(server)) == 1
 
 
-@pytest.mark.parametrize("call", CALLS)
-def test_a_server_without_take_is_asked_to_hold(call: str) -> None:
-    server = busy_server(Take=failure("UNSUPPORTED"), Hold={**FOUND, "turn": "9"})
-    with server, Client(server.address, timeout=PATIENCE) as client:
-        increment(client, call)
-    assert [name for name, _ in server.requests if name in ("Take", "Hold")] == ["Take", "Hold"]
-    assert (server.requests_of("Commit")[-1]["turn"], released(server)) == ("9", [])
-
-
 def test_the_timeout_of_another_call_does_not_close_the_connection_of_a_turn() -> None:
     def function(count: int) -> int:
         if taken(server):

@@ -207,7 +207,7 @@ def test_an_error_names_only_keys_that_have_changed(call: str, changes: bool) ->
             stock = client.typed("stock", str, int)
             await (client.transact(add) if call == "client.transact" else stock.transact(["a", "b"], dict.clear))
 
-    server = MockServer(Get=found, Take=found, Hold=found, Txn=found, Commit={"revision": "9"})
+    server = MockServer(Get=found, Take=found, Txn=found, Commit={"revision": "9"})
     with server, pytest.raises(NotApplied) as error:
         asyncio.run(main())
     changed = "other writers kept changing the keys 'b' of the map 'stock'"

@@ -74,7 +74,7 @@ def test_one_at_a_time_has_a_lock(servers: Servers, kind: Any) -> None:
             with client.lock("lock/count", wait=PATIENCE) as lock:
                 tokens.append(lock.token)
                 entry = client.get("count")
-                client.put("count", str(int(entry.text) + 1 if entry else 1))
+                client.put("count", str(int(entry.value_text) + 1 if entry else 1))
 
     with (
         kind(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as one,
@@ -83,14 +83,14 @@ def test_one_at_a_time_has_a_lock(servers: Servers, kind: Any) -> None:
     ):
         for counting in [threads.submit(count, client) for client in (one, other) * 3]:
             counting.result()
-        assert one.pop("count").text == "30"
+        assert one.pop("count").value_text == "30"
         assert tokens == sorted(set(tokens))
         assert one.get("lock/count") is None
 
 
 def test_a_lock_that_is_held_is_not_free(client: Any) -> None:
     with client.lock("lock", value="ann") as lock:
-        assert (client.get("lock").text, client.get("lock").revision) == ("ann", lock.token)
+        assert (client.get("lock").value_text, client.get("lock").revision) == ("ann", lock.token)
         for wait in (0, 0.1):
             with pytest.raises(NotFree, match=f"'lock' was not free within {wait} s"):
                 client.lock("lock", wait=wait).acquire()
@@ -100,7 +100,7 @@ def test_a_lock_that_is_held_is_not_free(client: Any) -> None:
         assert not lock.is_lost
     assert client.get("lock") is None
     assert lock.transact([put("a", "2")]).succeeded is False
-    assert client.get("a").text == "1"
+    assert client.get("a").value_text == "1"
     # It can be used again.
     first = lock.token
     assert lock.acquire().token > first
@@ -125,7 +125,7 @@ def test_a_lock_is_renewed_and_handed_over(client: Any) -> None:
         holder.release()
         assert holder.lost.wait() is False
         heir = waiting.result(PATIENCE)
-    assert client.get("office").text == "bob"
+    assert client.get("office").value_text == "bob"
     assert heir.token > holder.token
     # It is renewed, too.
     first = client.get("office").expires_at_ms
@@ -142,7 +142,7 @@ def test_a_lock_that_somebody_took_away_is_lost(client: Any) -> None:
         assert lock.lost.is_set()
         assert lock.transact([put("a", "1")]).succeeded is False
         assert client.get("a") is None
-    assert client.get("lock").text == "stolen"
+    assert client.get("lock").value_text == "stolen"
 
 
 @pytest.mark.parametrize("is_known", [False, True], ids=["the release finds it", "the client knows"])
@@ -172,7 +172,7 @@ def test_a_release_reports_only_a_loss_that_the_program_has_not_seen(client: Any
     with nullcontext() if look and look(lock) else pytest.raises(NotApplied, match="is lost"):
         lock.release()
     lock.release()
-    assert client.get("lock").text == "next"
+    assert client.get("lock").value_text == "next"
 
 
 def test_a_lock_that_was_held_to_the_end_does_not_raise(client: Any, suspend: Any) -> None:

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from fakes import SILENT, FakeIo, FakeServer, core, failure, members
+from fakes import SILENT, FakeIo, FakeServer, core, members
 from servers import PATIENCE, Servers, until
 
 from raftmap import AsyncClient, Client, NotApplied, _loops
@@ -108,7 +108,7 @@ def test_a_loop_continues_after_a_failover_only_with_resume(
         asyncio.run(main(client))
 
 
-@pytest.mark.parametrize("response", [failure("UNSUPPORTED"), SILENT], ids=["an older server", "a proxy that buffers"])
+@pytest.mark.parametrize("response", [{"error": []}, SILENT], ids=["a proxy that refuses", "a proxy that buffers"])
 @pytest.mark.parametrize("timeout", [10, 1])
 def test_a_server_that_cannot_pace_is_asked_again_after_a_minute(response: Any, timeout: float) -> None:
     server = FakeServer(Members=members(1, 1, "a:1", leader="a:1"), Read=response, Scan=PAGE)

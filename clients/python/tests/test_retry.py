@@ -14,7 +14,7 @@ from raftmap import NotApplied, OutcomeUnknown
 from raftmap import _calls as calls
 from raftmap._blocking import run
 from raftmap._messages import CODES, refused
-from raftmap._retry import NEXT_IN_SCAN, NEXT_IN_WATCH, Next
+from raftmap._retry import NEXT_IN_SCAN, Next
 
 #: It is a part of the repository, not of the package.
 PROTOCOL = Path(__file__).parents[3] / "crates/proto/proto"
@@ -36,8 +36,8 @@ def test_a_failure_is_retried_as_the_table_says(code: str) -> None:
     response = failure(code, applied=None)
     assert isinstance(response, dict)
     failed = refused("a:1", {"details": response["error"]})
-    found = [failed.next, NEXT_IN_SCAN.get(code, failed.next), NEXT_IN_WATCH.get(code, failed.next)]
-    expected = [row["next"], row.get("next_in_scan", row["next"]), row.get("next_in_watch", row["next"])]
+    found = [failed.next, NEXT_IN_SCAN.get(code, failed.next)]
+    expected = [row["next"], row.get("next_in_scan", row["next"])]
     assert found == [Next[name.upper()] for name in expected]
     assert failed.maybe_applied is row.get("maybe_applied", True)
 

@@ -83,7 +83,7 @@ def test_a_token_replaces_the_certificate(
     for encoding in ("utf-8", "utf-8-sig", "utf-16"):
         token.write_text(text, encoding, newline="\r\n")
         with Client.from_environment() as client:
-            assert client.get("orders/1").text == "tea"
+            assert client.get("orders/1").value_text == "tea"
     monkeypatch.setenv("RAFTMAP_AS", "app")
     with pytest.raises(ConfigurationError, match="RAFTMAP_AS"):
         Client.from_environment()

@@ -213,7 +213,6 @@ def test_a_server_that_failed_is_reported(traces: Traces) -> None:
 
 
 FAILURES = {
-    "echo \"error: unexpected argument '--for-test' found\" >&2; exit 2": "is too old.*pip install",
     "echo 'the disk is full' >&2; exit 5": "exited with code 5 before it was ready.\nthe disk is full",
     "head -c 200000 /dev/zero >&2; echo why >&2; exit 1": "exited with code 1 before it was ready.*why$",
     "echo hello; read line": 'printed "hello" instead of its addresses.*pip install',

@@ -13,7 +13,7 @@ from functools import partial
 from typing import Any
 
 import pytest
-from fakes import LOST, FakeIo, FakeServer, core, failure
+from fakes import DELAY, LOST, FakeIo, FakeServer, core, failure
 from mock_server import MockServer
 from servers import PATIENCE, Servers, until
 
@@ -184,13 +184,13 @@ def update(server: FakeServer, function: Callable[[int], int] = increment) -> An
     return run(TypedCalls(lambda: client, Coding("stock", str, int)).update("a", function, {}))
 
 
-def test_conflicts_end_with_the_timeout_and_old_calls_make_more_attempts_in_a_row() -> None:
+def test_conflicts_end_with_the_timeout() -> None:
     changed = {"results": [{"entry": {**FOUND["results"][0]["entry"], "revision": "4"}}]}
-    server = FakeServer(Get=FOUND, Txn={**CONFLICT, **changed})
+    server = FakeServer(Get=FOUND, Txn={**CONFLICT, **changed}, Take={**changed, "turn": "9"}, Commit={DELAY: 1})
     with pytest.raises(NotApplied, match="kept changing the keys 'a' of the map 'stock'; gave up after 10 s"):
         update(server)
-    asked = "".join(name[0] for name, _ in server.requests if name in ("Get", "Txn"))
-    assert asked.startswith("GTTGTTTGTTTTG")
+    asked = [name for name, _ in server.requests if name not in ("Members", "OpenSession")]
+    assert asked[:7] == ["Get", "Txn", "Txn", "Take", "Commit", "Take", "Commit"]
 
 
 def test_an_unknown_outcome_is_no_conflict() -> None:
@@ -204,13 +204,3 @@ def test_an_unknown_outcome_is_no_conflict() -> None:
 def test_an_update_that_changes_nothing_sends_nothing() -> None:
     server = FakeServer(Get=FOUND, Txn=WRITTEN)
     assert (update(server, abs), server.requests_of("Txn")) == (1, [])
-
-
-def test_a_server_without_conditions_on_expiry_updates_keys_that_do_not_expire() -> None:
-    def old(request: Any) -> Any:
-        return failure("UNSUPPORTED") if "expiresAtMs" in str(request) else WRITTEN
-
-    assert update(FakeServer(Get=FOUND, Txn=old)) == 2
-    expiring = {"results": [{"entry": {**FOUND["results"][0]["entry"], "expiresAtMs": "9"}}]}
-    with pytest.raises(NotApplied, match="UNSUPPORTED"):
-        update(FakeServer(Get=expiring, Txn=old))

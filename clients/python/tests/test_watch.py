@@ -21,7 +21,7 @@ Start = Callable[..., Servers]
 def told(changes: Any) -> tuple[bool, list[tuple[str, str, str | None]]]:
     """Changes as text: whether they are all, and what happened to each key."""
     return changes.reset, [
-        (change.key_text, change.kind, change.entry.text if change.entry else None) for change in changes.changes
+        (change.key_text, change.kind, change.entry.value_text if change.entry else None) for change in changes.changes
     ]
 
 
@@ -111,7 +111,7 @@ def test_a_watch_continues_at_another_server(start: Start, kind: Any, how: signa
         client.put("a", "2")
         client.put("b", "3")
         changes = next_changes(watch, 2)
-        assert [(change.key_text, change.entry.text) for change in changes] == [("a", "2"), ("b", "3")]
+        assert [(change.key_text, change.entry.value_text) for change in changes] == [("a", "2"), ("b", "3")]
 
 
 @pytest.mark.parametrize("closes", ["watch", "client"])

@@ -17,7 +17,7 @@ from ._messages import Envelopes
 from ._retry import Failed, Next
 from ._timer import Timer
 
-#: The fields of `TaggedRequest`, by method. `DropMap` is missing because older servers lack its field.
+#: The fields of `TaggedRequest`, by method. Other calls are sent alone.
 FIELDS = {"Map/Get": "get", "Map/Put": "put", "Map/Delete": "delete", "Map/Txn": "txn"}
 #: A larger request is sent alone, so that small ones do not wait behind it.
 REQUEST_BYTES_MAX = 64 << 10

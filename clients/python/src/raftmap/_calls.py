@@ -55,11 +55,15 @@ OPEN_SESSION: Call[tuple[str, int]] = Call(
 )
 MAPS: Call[list[str]] = Call("Map/Maps", b"{}", lambda response: list(response.get("maps", [])))
 CLUSTER_TIME: Call[int] = Call("Revert/Time", b"{}", lambda response: int(response["clusterTimeMs"]), any_server=True)
-#: The methods whose response begins a turn at the leader.
-TAKE_A_TURN = {"Turns/Take", "Transactions/Hold"}
+#: The method whose response begins a turn at the leader.
+TAKE_TURN = "Turns/Take"
 #: The methods that are for the whole cluster, and not for one map.
-OF_CLUSTER = {MEMBERS.method, OPEN_SESSION.method, MAPS.method, CLUSTER_TIME.method}
-OF_CLUSTER |= TAKE_A_TURN | {
+OF_CLUSTER = {
+    MEMBERS.method,
+    OPEN_SESSION.method,
+    MAPS.method,
+    CLUSTER_TIME.method,
+    TAKE_TURN,
     "Transactions/Get",
     "Transactions/Commit",
     "RangeTransactions/Get",

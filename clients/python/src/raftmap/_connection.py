@@ -7,7 +7,7 @@ import ssl
 import threading
 from contextlib import suppress
 
-from ._calls import MEMBERS, TAKE_A_TURN
+from ._calls import MEMBERS, TAKE_TURN
 from ._clock import AWAKE_PATIENCE
 from ._credentials import Access
 from ._endpoints import Endpoint
@@ -143,7 +143,7 @@ class Connection:
             if method == MEMBERS.method:
                 self._http.kept_headers[stream] = b""
             exchange = Exchange(self._io, self, stream, unsent, now, until)
-            exchange.takes_turn = method in TAKE_A_TURN
+            exchange.takes_turn = method == TAKE_TURN
             if stays_open:
                 # Its reader asks for each response, so the server need never wait for room.
                 exchange.stays_open = True

@@ -27,7 +27,7 @@ from ._messages import base64, encode, extended
 from ._network import Network
 from ._pages import Pages
 from ._poll import Poll
-from ._retry import NEXT_IN_SCAN, NEXT_IN_WATCH, Failed, History, Next, Run
+from ._retry import NEXT_IN_SCAN, Failed, History, Next, Run
 from ._scans import Scans
 from ._session import Session, Sessions, WaitingSessions
 from ._settings import Settings
@@ -39,7 +39,7 @@ T = TypeVar("T")
 CALLS_MAX = 64
 #: How long a transaction waits at one server, which may have lost touch with the others.
 WAIT_AT_ONCE = 20.0
-#: Seconds until a transaction is sent again that did not wait: after a failure, or at a server of an older version.
+#: Seconds until a waiting transaction is sent again if it has returned early, as it does after a failed attempt.
 UNAWAITED_PAUSE = 0.5
 #: Those who lost the same server do not turn to the next one at the same moment.
 SPREAD = 0.1
@@ -331,9 +331,6 @@ class Core:
         try:
             response = await self._network.request(server, call.method, request, run.deadline, wait, extra, poll)
         except Failed as failed:
-            if poll and failed.code in NEXT_IN_WATCH:
-                # It is of an older version. While a cluster is upgraded, others know the call.
-                failed.next, failed.is_refusal = NEXT_IN_WATCH[failed.code], True
             self._blame(server, failed, run)
             raise
         try:

@@ -12,7 +12,7 @@ from ._calls import Call
 from ._core import Core
 from ._errors import ClientClosed, NotApplied, RaftmapError
 from ._listing import Span
-from ._retry import Failed, Next
+from ._retry import Failed
 from ._transaction_calls import Found, Place, RangeCondition, Snapshot, Write
 
 T = TypeVar("T")
@@ -38,8 +38,6 @@ class Hold:
         self._core, self._first = core, core()
         self._io = self._first.io
         self.turn = 0
-        #: False once a server has turned out to know only `Transactions/Hold`.
-        self._can_take = True
 
     def time_for_read(self, deadline: float) -> float:
         return max(round(deadline - self._io.now(), 3), min(self._core().timeout, READ_TIMEOUT_MIN))
@@ -49,26 +47,14 @@ class Hold:
     ) -> Snapshot:
         """Waits for a turn, and reads. With the keys that will be `written`, it waits for the turns that read those."""
         try:
-            snapshot = await self._take_or_hold(read, written, spans, timeout)
+            snapshot = await self._core().read_anew(lambda: self._attempt(read, written, spans), timeout)
         except NotApplied as error:
-            # The written keys may exceed a limit. `Hold` also reads them, for which the user may have no right.
-            if not written or error.code not in ("DENIED", "TOO_LARGE"):
+            # The written keys count against the limits of the request, and the turn also works without them.
+            if not written or error.code != "TOO_LARGE":
                 raise
-            snapshot = await self._take_or_hold(read, set(), spans, timeout)
+            return await self.take(read, set(), timeout, spans)
         self.turn = snapshot.turn
         return snapshot
-
-    async def _take_or_hold(
-        self, read: Set[Place], written: Set[Place], spans: Sequence[Span], timeout: float | None
-    ) -> Snapshot:
-        if self._can_take or spans:
-            try:
-                return await self._core().read_anew(lambda: self._attempt(read, written, spans), timeout)
-            except NotApplied as error:
-                if error.code != "UNSUPPORTED" or spans:
-                    raise
-                self._can_take = False
-        return await self._core().call(calls.get(read | written, holds=True), timeout)
 
     @contextmanager
     def _attempt(self, read: Set[Place], written: Set[Place], spans: Sequence[Span]) -> Iterator[Call[Snapshot]]:
@@ -78,9 +64,6 @@ class Hold:
         try:
             yield calls.take(turn, read, written, spans)
         except Failed as failed:
-            if failed.is_unknown_call:
-                unknown = Failed(failed.server, failed.reason, maybe_applied=False, next=Next.END, code="UNSUPPORTED")
-                raise unknown from None
             if failed.is_connected:
                 self._abandon(turn)
             raise

@@ -48,8 +48,6 @@ class Home:
         self._given, self.mark = set(given), Mark()
         #: Addresses that have led to the cluster, and given ones that it lists as members.
         self._familiar: set[str] = set()
-        #: Whether the cluster is known to have `RangeTransactions`.
-        self.checks_ranges = False
         #: The highest revision of the client's writes, which a stale read has to see.
         self.written = 0
         self._lock = threading.Lock()

@@ -26,7 +26,10 @@ from ._poll import Poll
 from ._retry import OTHER_CLUSTER, Failed, Next
 from ._settings import Settings
 from ._tls import ProtocolMismatch
+from ._types import Members
 
+#: The oldest release of the server that this client works with.
+SERVER_VERSION_MIN = (0, 5, 0)
 #: Seconds to connect to a server, and to one whose address was learned and never reached.
 CONNECT_TIMEOUT, UNPROVEN_CONNECT_TIMEOUT = 2.0, 1.0
 #: Seconds more for each byte of a request: 2 for a megabyte. To repeat one that is only slow would slow down others.
@@ -98,7 +101,7 @@ class Network:
                 connection.retire()
 
     async def _take_members(self, server: Server, exchange: Exchange, deadline: float, extra: float) -> None:
-        """Learns from the response to `Members`. Fails if the server belongs to another cluster."""
+        """Learns from the response to `Members`. Fails if the server belongs to another cluster, or is too old."""
         try:
             content = await self._response(server, exchange, 0, deadline, extra, None)
             try:
@@ -118,6 +121,9 @@ class Network:
             code = OTHER_CLUSTER if self._cluster.home.is_expected_at(server.name) else ""
             reason = "this address leads to another cluster"
             raise Failed(server.name, reason, maybe_applied=False, code=code, is_connected=False)
+        if refusal := _too_old(server, known):
+            self.retire(server)
+            raise refusal
         if verdict is Verdict.OWN:
             for gone in self._cluster.learn(known, self._io.uptime()):
                 self.retire(gone)
@@ -342,6 +348,19 @@ class Network:
         if not isinstance(error, (OSError, ProtocolError)):
             return error
         return _lost(server.name, exchange, error)
+
+
+def _too_old(server: Server, known: Members) -> Failed | None:
+    """An old server skips the fields that it does not know, so it could write to the wrong map, for example.
+
+    In its response to `Members`, a server reports only its own version.
+    """
+    version = next((member.version for member in known.members if member.version), "")
+    numbers = tuple(map(int, re.findall(r"\d+", version)))
+    if not numbers or numbers >= SERVER_VERSION_MIN:
+        return None
+    reason = f"the server runs raftmap {version}: upgrade it to {'.'.join(map(str, SERVER_VERSION_MIN))} or later"
+    return Failed(server.name, reason, maybe_applied=False, code="UNSUPPORTED", is_connected=False, is_refusal=True)
 
 
 def _content(server: Server, status: int, response: bytes) -> Any:

@@ -46,7 +46,7 @@ class Reads:
         """`ahead` has the keys that the function will probably read."""
         self._core, self._hold, self.deadline = core, hold, deadline
         self._revision, self._ahead = (ahead.revision, ahead.found) if ahead else (0, {})
-        self._io, self._home = core().io, core().home
+        self._io = core().io
         self._validating = self._io.gate(1)
         #: The keys that were read singly.
         self.found: Found = {}
@@ -79,9 +79,10 @@ class Reads:
         ]
 
     def explained(self, error: Exception) -> Exception:
+        """Adds advice to the error of a range delete that is too large."""
         if self.deletes_range and isinstance(error, NotApplied) and error.code == "TOO_LARGE":
             return _too_large_to_delete(error)
-        return explained(error, "ranges in transactions need") if self.asked else explained(error)
+        return error
 
     async def get(self, name: str, places: Collection[Place]) -> None:
         """Adds keys of one map to `found`."""
@@ -170,7 +171,7 @@ class Reads:
     def _may_be_refused(self, span: Span) -> bool:
         """Whether a check of the range may fail. Unchecked, that would show only while others write."""
         is_full = len(self._listed) + len(self._counted) >= RANGES_MAX
-        return is_full or span.map == "etcd" or not self._home.checks_ranges
+        return is_full or span.map == "etcd"
 
     def _is_consistent(self, read: Snapshot) -> bool:
         """Whether these keys were the same at the revision of the earlier ones."""
@@ -192,7 +193,6 @@ class Reads:
         conditions = self.range_conditions() + ([page] if page else [])
         spans = [condition.span for condition in conditions] + ([counted] if counted else [])
         read = await self._call(self._core(), calls.get({*self.found, *places}, spans))
-        self._home.checks_ranges |= bool(spans)
         self.check()
         has_changed = any(_revision(entry) != _revision(read.found[place]) for place, entry in self.found.items())
         if has_changed or not all(map(RangeCondition.holds, conditions, read.ranges, strict=False)):
@@ -216,11 +216,3 @@ def _too_large_to_delete(error: NotApplied) -> NotApplied:
         "such as 1000 or a lower one than before, and repeat the call until it returns 0"
     )
     return NotApplied(reason, code=error.code, field=error.field, limit=error.limit, server=error.server, is_final=True)
-
-
-def explained(error: Exception, what: str = "transactions over several maps need") -> Exception:
-    """Says what to do if the servers lack the call."""
-    if isinstance(error, NotApplied) and error.code == "UNSUPPORTED":
-        reason = f"{what} newer servers: upgrade all servers of the cluster"
-        return NotApplied(reason, code=error.code, server=error.server, attempts=error.attempts, is_final=True)
-    return error

@@ -13,7 +13,7 @@ class Resume:
     def __init__(self, after: int) -> None:
         #: Nothing is missing up to this revision.
         self.revision = after
-        #: The cluster's clock there. Servers of earlier versions do not always tell it.
+        #: The cluster's time at that revision.
         self.time_ms = 0
         self._next = ""
         #: What came since then, and whether it replaces everything before.

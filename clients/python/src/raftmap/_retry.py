@@ -43,9 +43,8 @@ NEXT = {
     "SEQUENCE_FORGOTTEN": Next.NEW_SESSION,
     "SEQUENCE_REUSED": Next.NEW_SESSION,
 }
-#: What differs in a scan that has returned nothing yet, and in a watch.
+#: What differs in a scan that has returned nothing yet.
 NEXT_IN_SCAN = {"SCAN_LOST": Next.ELSEWHERE}
-NEXT_IN_WATCH = {"UNSUPPORTED": Next.ELSEWHERE}
 
 
 class Failed(Exception):
@@ -81,9 +80,9 @@ class Failed(Exception):
         return self.code == "OVERLOADED" and self.field == "turn"
 
     @property
-    def is_unknown_call(self) -> bool:
-        """Whether the server is too old for the call, or a proxy refuses it."""
-        return self.code == "UNSUPPORTED" or (self.is_refusal and self.is_connected and not self.code)
+    def is_refused_by_proxy(self) -> bool:
+        """Whether the refusal lacks an error code, which every server would send."""
+        return self.is_refusal and self.is_connected and not self.code
 
     @staticmethod
     def mismatch(server: str) -> Failed:

@@ -1,4 +1,4 @@
-"""One attempt at one server to open a scan or to count, with the older call if the server lacks the newer one."""
+"""One attempt at one server to open a scan or to count."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import math
 from . import _messages
 from ._cluster import Server
 from ._io import Io
-from ._messages import Envelopes, extended
+from ._messages import Envelopes
 from ._network import Network
 from ._pages import PacedPages, Pages
 from ._retry import Failed, Run
@@ -15,7 +15,7 @@ from ._stream import Stream
 
 #: How much of an unpaced scan is read before its first entry is returned. Until then, a failure only delays it.
 SCAN_AHEAD_BYTES = 4 << 20
-#: Seconds for which a server that cannot pace scans is not asked to.
+#: Seconds for which loops use `Map/Scan` at an address whose proxy does not pass `Ranges/Read`.
 UNPACED_FOR = 60.0
 
 
@@ -41,24 +41,13 @@ class Scans:
     async def count(self, request: bytes, server: Server, run: Run, extra: float) -> int:
         """Each message renews the time of the call."""
         stream = await self._post("Ranges/Count", request, server, run.deadline, extra)
-        try:
-            while not (message := await stream.next(run.deadline)).get("done"):
-                run.deadline = self._io.now() + run.timeout
-        except Failed as failed:
-            if not failed.is_unknown_call:
-                raise
-            return await self._count_keys(request, server, run, extra)
+        while not (message := await stream.next(run.deadline)).get("done"):
+            run.deadline = self._io.now() + run.timeout
         await stream.finish()
         return int(message.get("keys", 0))
 
-    async def _count_keys(self, request: bytes, server: Server, run: Run, extra: float) -> int:
-        pages, count = await self._unpaced(extended(request, b'"keysOnly":true'), server, run, extra, 0), 0
-        while (page := await pages.next(run.deadline)) is not None:
-            count, run.deadline = count + len(page), self._io.now() + run.timeout
-        return count
-
     async def _paced(self, request: bytes, server: Server, run: Run, extra: float) -> Pages | None:
-        """`None` if the server is too old, or if a proxy waits for the end of the request."""
+        """`None` if a proxy refuses the open request, or waits for its end."""
         await self._network.connect(server, run.deadline, extra)
         # Half of the time is left for the other call.
         until = self._io.now() + min(self._attempt_timeout * run.time_factor, (run.deadline - self._io.now()) / 2)
@@ -69,7 +58,7 @@ class Scans:
         try:
             await pages.load(0, until)
         except Failed as failed:
-            if failed.is_unknown_call or stream.is_stalled:
+            if failed.is_refused_by_proxy or stream.is_stalled:
                 return None
             raise
         return pages

@@ -106,8 +106,6 @@ class ServerProcess:
 
     def _explain_exit(self) -> RuntimeError:
         code = self._wait_for_exit(GRACE)
-        if "unexpected argument '--for-test'" in self._read_log():
-            return RuntimeError(f"{self._program} is too old: it lacks `dev --for-test`.\n{HOW_TO_INSTALL}")
         return self._error(f"{'closed its output' if code is None else _describe(code)} before it was ready")
 
     def _wait_for_exit(self, seconds: float) -> int | None:

@@ -149,7 +149,7 @@ class Batch:
                     self._call_next()
 
     def timeout_error(self) -> NotApplied:
-        if self._rewrite.conflicts.count:
+        if self._rewrite.conflicts:
             return self._rewrite.gave_up()
         return self._queues.timeout_error(
             f"the key {self._coding.describe(self._key)} of the map {self._coding.name!r}", self._timeout

@@ -80,7 +80,7 @@ class Transact:
                 await self._confirm_lock()
                 self._remember(attempt, writes)
                 await self._queue(yields)
-                ahead = await self._prepare_again(reads)
+                ahead = await self._prepare_again()
         finally:
             self._queues.leave(self._ticket)
             await self._hold.release()
@@ -144,7 +144,7 @@ class Transact:
         if not await self._queues.wait(self._ticket, self._timeout, self._deadline):
             raise self._gave_up(has_waited=True)
 
-    async def _prepare_again(self, failed: Reads) -> Snapshot | None:
+    async def _prepare_again(self) -> Snapshot | None:
         """Reads the keys of the earlier attempts."""
         if self._io.now() >= self._deadline:
             raise self._gave_up()
@@ -154,9 +154,9 @@ class Transact:
             if waited_in_vain(error):
                 raise self._gave_up(has_waited=self._conflicts >= CONFLICTS_BEFORE_HOLD) from None
             # The function may need other keys this time, so only its own reads can fail it for good.
-            if error.is_final and error.code != "UNSUPPORTED":
+            if error.is_final:
                 return None
-            raise failed.explained(error) from None
+            raise
         self._revisions.note(ahead.found)
         return ahead
 

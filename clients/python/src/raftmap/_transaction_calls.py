@@ -7,7 +7,7 @@ from functools import partial
 from typing import Any, NamedTuple
 
 from . import _messages as messages
-from ._calls import Call, Message
+from ._calls import TAKE_TURN, Call, Message
 from ._listing import Page, Query, Span
 from ._messages import encode
 from ._types import Entry
@@ -67,7 +67,7 @@ class Snapshot(NamedTuple):
 
 
 def get_in_map(name: str, keys: Collection[bytes]) -> Call[Snapshot]:
-    """For the `Core` of that map. All servers know this call."""
+    """For the `Core` of that map."""
     places = [(name, key) for key in keys]
     request = encode({"keys": [messages.base64(key) for key in keys]})
     return Call("Map/Get", request, lambda response: _snapshot(places, response), response=None if keys else {})
@@ -79,9 +79,9 @@ def entries_in_map(name: str, keys: Collection[bytes]) -> Call[Found]:
     return Call("Map/Get", encode({"keys": list(map(messages.base64, keys))}), partial(_found, places))
 
 
-def get(places: Iterable[Place], spans: Sequence[Span] = (), *, holds: bool = False) -> Call[Snapshot]:
+def get(places: Iterable[Place], spans: Sequence[Span] = ()) -> Call[Snapshot]:
     ordered = sorted(places)
-    method = "Transactions/Hold" if holds else "Transactions/Get"
+    method = "Transactions/Get"
     request = {"maps": [{"map": name, "keys": keys} for name, keys in _by_map(ordered).items()]}
     if spans:
         method, request["ranges"] = "RangeTransactions/Get", [{"map": span.map, **_bounds(span)} for span in spans]
@@ -94,7 +94,7 @@ def get(places: Iterable[Place], spans: Sequence[Span] = (), *, holds: bool = Fa
 
 
 def take(turn: int, read: Iterable[Place], written: Iterable[Place], spans: Iterable[Span]) -> Call[Snapshot]:
-    """Like `get` with `holds`, but the client chooses the turn's ID, and turns that do not collide run together."""
+    """Like `get`, but the server first waits for a turn, which gets this ID."""
     ordered = sorted(read)
     reads, writes = _by_map(ordered), _by_map(sorted(written))
     maps: dict[str, dict[str, Any]] = {
@@ -103,7 +103,7 @@ def take(turn: int, read: Iterable[Place], written: Iterable[Place], spans: Iter
     for span in spans:
         maps.setdefault(span.map, {"map": span.map}).setdefault("ranges", []).append(_bounds(span))
     request = encode({"turn": str(turn), "maps": list(maps.values())})
-    return Call("Turns/Take", request, lambda response: _snapshot(ordered, response))
+    return Call(TAKE_TURN, request, lambda response: _snapshot(ordered, response))
 
 
 def page(query: Query, keys: int, keys_only: bool) -> Call[Page]:
@@ -142,9 +142,9 @@ def _found(places: Collection[Place], response: Message) -> Found:
     return dict(zip(places, messages.entries(response.get("results", []), len(places)), strict=True))
 
 
-def replace(found: Found, writes: Mapping[Place, Write], *, checks_expiry: bool) -> Call[Found | None]:
+def replace(found: Found, writes: Mapping[Place, Write]) -> Call[Found | None]:
     """The same as `commit`, for the `Core` of the only map. After a conflict, it returns the current entries."""
-    (changes,) = _changes(found, writes, checks_expiry).values()
+    (changes,) = _changes(found, writes).values()
     request = encode({**changes, "otherwise": [{"get": messages.base64(key)} for _, key in found]})
     return Call(
         "Map/Txn",
@@ -156,7 +156,7 @@ def replace(found: Found, writes: Mapping[Place, Write], *, checks_expiry: bool)
 
 def commit(found: Found, writes: Mapping[Place, Write], turn: int, ranges: Sequence[RangeCondition]) -> Call[bool]:
     """Writes if all keys and ranges are still as they were found, and returns whether they were."""
-    maps = [{"map": name, **changes} for name, changes in _changes(found, writes, True).items()]
+    maps = [{"map": name, **changes} for name, changes in _changes(found, writes).items()]
     method, request = "Transactions/Commit", {"maps": maps, "turn": str(turn)}
     if ranges:
         method, request["ranges"] = "RangeTransactions/Commit", list(map(_range_condition, ranges))
@@ -173,7 +173,7 @@ def release(turn: int) -> Call[None]:
     return Call("Transactions/Commit", encode({"turn": str(turn)}), lambda _: None)
 
 
-def _changes(found: Found, writes: Mapping[Place, Write], checks_expiry: bool) -> dict[str, dict[str, list[Any]]]:
+def _changes(found: Found, writes: Mapping[Place, Write]) -> dict[str, dict[str, list[Any]]]:
     maps: dict[str, dict[str, list[Any]]] = {name: {"conditions": [], "then": []} for name, _ in (*found, *writes)}
     for (name, key), entry in found.items():
         maps[name]["conditions"].append({"key": messages.base64(key), "revision": str(entry.revision if entry else 0)})
@@ -190,9 +190,8 @@ def _changes(found: Found, writes: Mapping[Place, Write], checks_expiry: bool) -
             source = write.moved_from or (name, key)
             if write.keeps_expiry and (entry := found.get(source)):
                 # A new expiry does not change the revision.
-                if checks_expiry:
-                    expiry = {"key": messages.base64(source[1]), "expiresAtMs": str(entry.expires_at_ms or 0)}
-                    maps[source[0]]["conditions"].append(expiry)
+                expiry = {"key": messages.base64(source[1]), "expiresAtMs": str(entry.expires_at_ms or 0)}
+                maps[source[0]]["conditions"].append(expiry)
                 if entry.expires_at_ms:
                     then.append({"expireAt": {"key": encoded, "timeMs": str(entry.expires_at_ms)}})
     return maps

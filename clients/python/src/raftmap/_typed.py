@@ -12,12 +12,10 @@ from ._arguments import MISSING, bounds_to_delete, check_flag
 from ._calls import Call
 from ._coding import Coding, K, Original, V
 from ._core import Core
-from ._errors import NotApplied
 from ._functions import check_function, check_not_escaping, check_not_nested, check_result
 from ._keys import Bound
 from ._listing import Query, Span
 from ._loops import Loop
-from ._reads import explained
 from ._transact import Transact
 from ._types import absent, extend, get, put, to_ttl_ms
 from ._updates import Update, several
@@ -70,10 +68,7 @@ class TypedCalls(Generic[K, V]):
     async def ttl(self, key: K) -> float | None:
         place = self._coding.name, self._coding.key(key)
         check_not_escaping(self._core, "before")
-        try:
-            read = await self._core().call(_transaction_calls.get([place] if place[1] else []), None)
-        except NotApplied as error:
-            raise explained(error, "`ttl` needs") from None
+        read = await self._core().call(_transaction_calls.get([place] if place[1] else []), None)
         if not (entry := read.found.get(place)):
             raise KeyError(key)
         return None if entry.expires_at_ms is None else max(0, entry.expires_at_ms - read.time_ms) / 1000

@@ -88,7 +88,7 @@ class Update(Generic[K, V]):
             rewrite.start_with({place: known})
         try:
             while entry := (await rewrite.read(timeout))[place]:
-                if rewrite.conflicts.count and self._io.now() >= deadline:
+                if rewrite.conflicts and self._io.now() >= deadline:
                     raise rewrite.gave_up()
                 value = self._coding.read(entry)
                 if await rewrite.commit({place: DELETE}):
