@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from raftmap import Client, NotApplied, OutcomeUnknown, absent, get, has_value, put
 
-PATIENCE = 60.0  # seconds that one order may take
+RETRY_SECONDS_MAX = 60.0  # seconds that one order may take
 
 
 class Orders:
@@ -42,7 +42,7 @@ class Orders:
         condition = has_value(counter, str(taken)) if taken else absent(counter)
         then = [put(key, value), put(counter, str(taken + 1))]
         unknown = False
-        deadline = time.monotonic() + PATIENCE
+        deadline = time.monotonic() + RETRY_SECONDS_MAX
         while True:
             try:
                 done = self._client.transact([condition], then, [get(counter)])
@@ -65,7 +65,7 @@ class Orders:
 
     def verify(self) -> bool:
         """Whether every acknowledged order is there, once."""
-        entries = {entry.key_text: entry.value_text for entry in self._client.scan(self.prefix, timeout=PATIENCE)}
+        entries = {entry.key_text: entry.value_text for entry in self._client.scan(self.prefix, timeout=RETRY_SECONDS_MAX)}
         counters = f"{self.prefix}taken-by/"
         counted = sum(int(value) for key, value in entries.items() if key.startswith(counters))
         found = sum(entries.get(key) == value for key, value in self.acknowledged.items())

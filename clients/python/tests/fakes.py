@@ -212,11 +212,11 @@ class OpenGate:
         pass
 
 
-class OpenTurns:
-    async def take(self, timeout: float) -> bool:
+class OpenAdmission:
+    async def admit(self, timeout: float) -> bool:
         return True
 
-    def end(self) -> None:
+    def leave(self) -> None:
         pass
 
     def responded(self) -> None:
@@ -270,8 +270,8 @@ class FakeIo:
     def gate(self, places: int) -> OpenGate:
         return OpenGate()
 
-    def turns(self, places: int) -> OpenTurns:
-        return OpenTurns()
+    def admission(self, places: int) -> OpenAdmission:
+        return OpenAdmission()
 
     def flag(self) -> FakeFlag:
         return FakeFlag(self)

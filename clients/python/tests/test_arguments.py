@@ -80,7 +80,7 @@ def test_a_name_that_would_be_ignored_is_refused(servers: Servers) -> None:
     Client(servers.endpoints, certs=servers.certs, token="secret").close()
 
 
-def test_a_timeout_of_the_wrong_type_uses_up_no_turn(kind: Any, server: MockServer) -> None:
+def test_a_timeout_of_the_wrong_type_uses_up_no_place(kind: Any, server: MockServer) -> None:
     with kind(server.address, timeout=PATIENCE) as client:
         for _ in range(CALLS_MAX):
             with pytest.raises(TypeError, match="`timeout` must be a number of seconds"):

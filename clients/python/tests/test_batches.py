@@ -1,4 +1,4 @@
-"""Calls of one turn of the event loop share a message, and nothing else."""
+"""Calls of one iteration of the event loop share a message, and nothing else."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ A, B, C = "YQ==", "Yg==", "Yw=="
 
 
 def together(address: Any, calls: Callable[[AsyncClient], list[Awaitable[Any]]], **options: Any) -> list[Any]:
-    """The results or errors of calls that start in one turn, with a client that has its connection and session."""
+    """The results or errors of calls that start in one iteration, with a client that has its connection and session."""
 
     async def main() -> list[Any]:
         async with AsyncClient(address, **{"timeout": PATIENCE, **options}) as client:
@@ -44,7 +44,7 @@ def puts(client: AsyncClient) -> list[Awaitable[Any]]:
     return [client.put(key, "1") for key in "abc"]
 
 
-def test_calls_of_one_turn_share_a_message_but_large_ones_go_alone() -> None:
+def test_calls_of_one_iteration_share_a_message_but_large_ones_go_alone() -> None:
     def calls(client: AsyncClient) -> list[Awaitable[Any]]:
         return [client.put("a", "1"), client.map("m").get("a"), client.put("a", "x" * 60_000), client.delete("a")]
 

@@ -99,7 +99,7 @@ def test_the_time_of_a_call_begins_when_it_is_sent(monkeypatch: pytest.MonkeyPat
         asyncio.run(main(server.address))
 
 
-def test_a_call_that_waits_for_its_turn_fails_when_no_server_responds() -> None:
+def test_a_call_that_waits_for_admission_fails_when_no_server_responds() -> None:
     async def main(address: str) -> None:
         async with AsyncClient(address, timeout=PATIENCE) as client:
             others = [asyncio.ensure_future(client.get("a")) for _ in range(core.CALLS_MAX)]

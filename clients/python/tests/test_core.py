@@ -26,7 +26,7 @@ WRITTEN = {"revision": "5"}
 NOTHING: Any = {"results": [{}]}
 
 
-def in_turn(*responses: Response) -> Callable[[Any], Response]:
+def in_order(*responses: Response) -> Callable[[Any], Response]:
     """Responds with one after the other."""
     rest: Iterator[Response] = iter(responses)
     return lambda _: next(rest)
@@ -37,7 +37,7 @@ def sequences(server: FakeServer) -> list[tuple[str, str]]:
 
 
 def test_a_write_whose_response_is_lost_is_repeated_with_the_same_tag() -> None:
-    server = FakeServer(Put=in_turn(LOST, SILENT, failure("LEADERSHIP_LOST", applied=None), WRITTEN, WRITTEN))
+    server = FakeServer(Put=in_order(LOST, SILENT, failure("LEADERSHIP_LOST", applied=None), WRITTEN, WRITTEN))
     client = core(FakeIo({"a:1": server}), "a:1", timeout=60)
     assert run(client.call(PUT, None)) == 5
     assert run(client.call(PUT, None)) == 5
@@ -68,15 +68,15 @@ def test_a_call_passes_from_an_old_server_to_a_newer_one(version: str) -> None:
 
 
 def test_a_new_session_takes_a_write_that_was_not_applied() -> None:
-    sessions = in_turn({"sessionId": "7", "maxInFlight": 9}, {"sessionId": "8", "maxInFlight": 9})
-    server = FakeServer(Put=in_turn(failure("SESSION_UNKNOWN", applied=None), WRITTEN), OpenSession=sessions)
+    sessions = in_order({"sessionId": "7", "maxInFlight": 9}, {"sessionId": "8", "maxInFlight": 9})
+    server = FakeServer(Put=in_order(failure("SESSION_UNKNOWN", applied=None), WRITTEN), OpenSession=sessions)
     assert run(core(FakeIo({"a:1": server}), "a:1").call(PUT, None)) == 5
     assert sequences(server) == [("7", "1"), ("8", "1")]
 
 
 def test_a_new_session_never_takes_a_write_whose_outcome_is_unknown() -> None:
-    sessions = in_turn({"sessionId": "7", "maxInFlight": 9}, {"sessionId": "8", "maxInFlight": 9})
-    server = FakeServer(Put=in_turn(LOST, failure("SESSION_UNKNOWN"), WRITTEN), OpenSession=sessions)
+    sessions = in_order({"sessionId": "7", "maxInFlight": 9}, {"sessionId": "8", "maxInFlight": 9})
+    server = FakeServer(Put=in_order(LOST, failure("SESSION_UNKNOWN"), WRITTEN), OpenSession=sessions)
     client = core(FakeIo({"a:1": server}), "a:1")
     with pytest.raises(OutcomeUnknown) as unknown:
         run(client.call(PUT, None))
@@ -88,7 +88,7 @@ def test_a_new_session_never_takes_a_write_whose_outcome_is_unknown() -> None:
 
 
 def test_a_full_session_is_followed_by_another_one() -> None:
-    sessions = in_turn({"sessionId": "7", "maxInFlight": 2}, {"sessionId": "8", "maxInFlight": 2})
+    sessions = in_order({"sessionId": "7", "maxInFlight": 2}, {"sessionId": "8", "maxInFlight": 2})
     server = FakeServer(Put=WRITTEN, OpenSession=sessions)
     client = core(FakeIo({"a:1": server}), "a:1")
     run(client.call(PUT, None))
@@ -110,7 +110,7 @@ def test_a_full_session_is_followed_by_another_one() -> None:
     ],
 )
 def test_a_write_is_not_applied_only_if_no_attempt_was(responses: list[Response], error: type[Exception]) -> None:
-    server = FakeServer(Put=in_turn(*responses, *[responses[-1]] * 1000))
+    server = FakeServer(Put=in_order(*responses, *[responses[-1]] * 1000))
     io = FakeIo({"a:1": server})
     with pytest.raises(error, match="gave up after 10 s"):
         run(core(io, "a:1").call(PUT, None))
@@ -138,14 +138,14 @@ def test_a_server_can_refuse_a_request_before_it_has_read_all_of_it() -> None:
 
 
 def test_an_overloaded_server_has_the_time_that_it_asks_for() -> None:
-    io = FakeIo({"a:1": FakeServer(Put=in_turn(failure("OVERLOADED", retry_after_ms=3000), WRITTEN))})
+    io = FakeIo({"a:1": FakeServer(Put=in_order(failure("OVERLOADED", retry_after_ms=3000), WRITTEN))})
     assert run(core(io, "a:1").call(PUT, None)) == 5
     assert 3 <= io.time < 3.1
 
 
 def test_a_server_that_stops_responding_is_left_after_two_seconds() -> None:
     known = members(1, 1, "a:1", "b:1", "c:1", leader="a:1")
-    leader = FakeServer(Members=known, Put=in_turn(WRITTEN, SILENT))
+    leader = FakeServer(Members=known, Put=in_order(WRITTEN, SILENT))
     after = members(2, 1, "a:1", "b:1", "c:1", leader="c:1")
     follower, next_leader = FakeServer(Members=after, Put=SILENT), FakeServer(Members=after, Put=WRITTEN)
     io = FakeIo({"a:1": leader, "b:1": follower, "c:1": next_leader})
@@ -264,7 +264,7 @@ def waits(server: FakeServer) -> list[tuple[str, str, int]]:
 
 
 def opened_sessions() -> Callable[[Any], Response]:
-    return in_turn(*({"sessionId": str(number), "maxInFlight": 9} for number in range(1, 9)))
+    return in_order(*({"sessionId": str(number), "maxInFlight": 9} for number in range(1, 9)))
 
 
 def test_a_waiting_transaction_has_a_session_of_its_own_and_asks_anew_after_a_while() -> None:
@@ -295,7 +295,7 @@ def test_transactions_that_wait_together_have_different_sessions() -> None:
 
 
 def test_a_waiting_transaction_whose_response_is_lost_learns_its_result_at_once() -> None:
-    server = FakeServer(Txn=in_turn(LOST, NOT_TAKEN, TAKEN))
+    server = FakeServer(Txn=in_order(LOST, NOT_TAKEN, TAKEN))
     io = FakeIo({"a:1": server})
     assert run(core(io, "a:1").transact(TAKE, 10, None)).succeeded
     first, second, third = waits(server)
@@ -318,7 +318,7 @@ def test_a_transaction_that_finds_no_place_to_wait_looks_now_and_then() -> None:
             io.time = until
             return False
 
-    server = FakeServer(Txn=in_turn(NOT_TAKEN, TAKEN))
+    server = FakeServer(Txn=in_order(NOT_TAKEN, TAKEN))
     io = FakeIo({"a:1": server})
     client = core(io, "a:1")
     client._waiting_places = Full()
@@ -343,14 +343,14 @@ def keys_of(changes: Changes) -> tuple[bool, list[str], int]:
 
 def test_the_time_of_a_watch_never_goes_back() -> None:
     pages = [page("a", through=7, clusterTimeMs="5"), page("b", through=8), page("c", through=9, clusterTimeMs="6")]
-    watch = watching(core(FakeIo({"a:1": FakeServer(WatchPage=in_turn(*pages))}), "a:1"))
+    watch = watching(core(FakeIo({"a:1": FakeServer(WatchPage=in_order(*pages))}), "a:1"))
     assert [next(watch).time_ms for _ in pages] == [5, 5, 6]
     assert watch.time_ms == 6
 
 
 def test_a_watch_holds_back_what_is_not_complete_also_from_one_server_to_the_next() -> None:
-    first = FakeServer(WatchPage=in_turn(page("a", reset=True, next="aGVyZQ=="), LOST))
-    second = FakeServer(WatchPage=in_turn(page("b", through=7), page(through=8), page("c", through=9)))
+    first = FakeServer(WatchPage=in_order(page("a", reset=True, next="aGVyZQ=="), LOST))
+    second = FakeServer(WatchPage=in_order(page("b", through=7), page(through=8), page("c", through=9)))
     client = core(FakeIo({"a:1": first, "b:1": second}), "a:1,b:1")
     client._cluster._current = client._cluster.servers()[0]
     watch = watching(client)
@@ -369,7 +369,7 @@ def test_a_watch_holds_back_what_is_not_complete_also_from_one_server_to_the_nex
 
 
 def test_a_reset_takes_back_what_was_held() -> None:
-    server = FakeServer(WatchPage=in_turn(page("a", next="aGVyZQ=="), page("b", through=8, reset=True)))
+    server = FakeServer(WatchPage=in_order(page("a", next="aGVyZQ=="), page("b", through=8, reset=True)))
     assert keys_of(next(watching(core(FakeIo({"a:1": server}), "a:1"), after=5))) == (True, ["b"], 8)
     assert server.requests_of("WatchPage")[0]["after"] == "5"
 
@@ -384,7 +384,7 @@ def test_a_watch_leaves_a_server_that_is_silent_for_five_seconds() -> None:
 
 
 def test_a_watch_waits_for_servers_but_not_for_those_that_never_allow_it() -> None:
-    responses = in_turn(*[failure("NO_QUORUM")] * 100, page("a", through=7), failure("DENIED"), failure("UNSUPPORTED"))
+    responses = in_order(*[failure("NO_QUORUM")] * 100, page("a", through=7), failure("DENIED"), failure("UNSUPPORTED"))
     io = FakeIo({"a:1": FakeServer(WatchPage=responses)})
     watch = watching(core(io, "a:1"), timeout=math.inf)
     assert keys_of(next(watch)) == (False, ["a"], 7)
@@ -396,7 +396,7 @@ def test_a_watch_waits_for_servers_but_not_for_those_that_never_allow_it() -> No
 
 
 def test_a_watch_that_reaches_no_server_says_so_and_can_continue() -> None:
-    server = FakeServer(WatchPage=in_turn(page("a", through=7), page(through=8), page("b", through=9)))
+    server = FakeServer(WatchPage=in_order(page("a", through=7), page(through=8), page("b", through=9)))
     io = FakeIo({})
     watch = watching(core(io, "a:1"))
     for later in (False, True):
@@ -426,7 +426,7 @@ def test_a_free_lock_takes_one_round_trip() -> None:
 
 @pytest.mark.parametrize("value", [None, "ann"])
 def test_a_lock_that_was_perhaps_taken_is_given_back(value: str | None) -> None:
-    server = FakeServer(Txn=in_turn(LOST, failure("DENIED"), {"succeeded": True, "revision": "9", "results": [{}]}))
+    server = FakeServer(Txn=in_order(LOST, failure("DENIED"), {"succeeded": True, "revision": "9", "results": [{}]}))
     io = FakeIo({"a:1": server})
     client = core(io, "a:1")
     with pytest.raises(OutcomeUnknown):

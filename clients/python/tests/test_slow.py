@@ -27,7 +27,7 @@ def test_attempts_get_longer_while_servers_run_out_of_time() -> None:
     assert len(server.requests_of("Put")) == 2
 
 
-def test_a_write_that_was_held_for_a_turn_gets_more_time() -> None:
+def test_a_write_that_waited_for_a_turn_gets_more_time() -> None:
     responses = iter([failure("OVERLOADED", field="turn"), {"revision": "5", WORK: 2.5}])
     server = FakeServer(Members=members(1, 1, "a:1", "b:1", "c:1", leader="a:1"), Put=lambda _: next(responses))
     assert run(core(FakeIo({"a:1": server, "b:1": server, "c:1": server}), "a:1").call(PUT, 10)) == 5

@@ -118,7 +118,7 @@ def test_sums_are_exact_and_nobody_starves_while_leaders_are_killed(
 def test_callers_of_one_client_queue_in_order_and_leave_nothing_behind(servers: Servers) -> None:
     async def main() -> None:
         async with AsyncClient(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client:
-            log, runs = client.typed("turns", str, list[int]), Counter[int]()
+            log, runs = client.typed("ordered", str, list[int]), Counter[int]()
 
             def append(number: int, found: dict[str, list[int]]) -> None:
                 runs[number] += 1

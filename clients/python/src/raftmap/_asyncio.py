@@ -18,10 +18,10 @@ from ._timer import Timer
 
 T = TypeVar("T")
 
-#: Seconds between two checks whether calls have waited too long for their turn.
+#: Seconds between two checks whether calls have waited too long for admission.
 CHECK_INTERVAL = 0.1
 #: Seconds that a cancelled task waits for its clean-up, which then continues in the background.
-CLEAN_UP_PATIENCE = 2.0
+CLEAN_UP_TIMEOUT = 2.0
 
 #: The event loop has only weak references to its tasks.
 _background: set[asyncio.Task[None]] = set()
@@ -80,7 +80,7 @@ async def _outlast(task: asyncio.Future[Any]) -> None:
         try:
             await _end_of(task, until)
         except asyncio.CancelledError as error:
-            cancellation, until = error, min(until, now() + CLEAN_UP_PATIENCE)
+            cancellation, until = error, min(until, now() + CLEAN_UP_TIMEOUT)
     if cancellation:
         raise cancellation
 
@@ -198,23 +198,23 @@ class Places(Generic[T]):
         self._free -= 1
         return True
 
-    async def wait(self, turn: asyncio.Future[bool], note: T) -> bool:
+    async def wait(self, waiter: asyncio.Future[bool], note: T) -> bool:
         """Waits in the queue. Returns whether it got a place."""
-        self.waiting[turn] = note
+        self.waiting[waiter] = note
         try:
-            return await turn
+            return await waiter
         except asyncio.CancelledError:
-            if not turn.cancelled() and turn.result():
+            if not waiter.cancelled() and waiter.result():
                 self.give()
             raise
         finally:
-            self.waiting.pop(turn, None)
+            self.waiting.pop(waiter, None)
 
     def give(self) -> None:
         while self.waiting:
-            turn, _ = self.waiting.popitem(last=False)
-            if not turn.done():
-                turn.set_result(True)
+            waiter, _ = self.waiting.popitem(last=False)
+            if not waiter.done():
+                waiter.set_result(True)
                 return
         self._free += 1
 
@@ -229,10 +229,10 @@ class AsyncioGate:
         if self._places.take_at_once():
             return True
         loop = asyncio.get_running_loop()
-        turn: asyncio.Future[bool] = loop.create_future()
-        timer = Timer(loop, until - now(), _settle, turn, False)
+        waiter: asyncio.Future[bool] = loop.create_future()
+        timer = Timer(loop, until - now(), _settle, waiter, False)
         try:
-            return await self._places.wait(turn, None)
+            return await self._places.wait(waiter, None)
         finally:
             timer.cancel()
 
@@ -240,7 +240,7 @@ class AsyncioGate:
         self._places.give()
 
 
-class AsyncioTurns:
+class AsyncioAdmission:
     """Tens of thousands of calls can wait here. They share one timer, and cost nothing while the servers respond.
 
     A program that starts so many calls is busy for seconds, and reads no response meanwhile. That time does not count.
@@ -256,13 +256,13 @@ class AsyncioTurns:
         self._shortest = math.inf
         self._is_checking = False
 
-    async def take(self, timeout: float) -> bool:
+    async def admit(self, timeout: float) -> bool:
         if self._places.take_at_once():
             try:
                 # Calls that were started together with this one use up none of its time.
                 await asyncio.sleep(0)
             except asyncio.CancelledError:
-                self.end()
+                self.leave()
                 raise
             return True
         self._shortest = min(self._shortest, timeout)
@@ -270,14 +270,14 @@ class AsyncioTurns:
             self._check_later()
         return await self._places.wait(asyncio.get_running_loop().create_future(), (self._now(), timeout))
 
-    def end(self) -> None:
+    def leave(self) -> None:
         self._places.give()
 
     def responded(self) -> None:
         self._responded_at = self._now()
 
     def _now(self) -> float:
-        """A clock that stops while a check is overdue."""
+        """Elapsed time. A stall of the event loop counts as 200 ms at most."""
         return self._counted + min(now() - self._checked_at, 2 * CHECK_INTERVAL)
 
     def _check_later(self) -> None:
@@ -295,9 +295,9 @@ class AsyncioTurns:
 
     def _expire(self, counted: float) -> None:
         self._shortest = math.inf
-        for turn, (came, timeout) in self._places.waiting.items():
+        for waiter, (came, timeout) in self._places.waiting.items():
             if counted >= max(came, self._responded_at) + timeout:
-                _settle(turn, False)
+                _settle(waiter, False)
             else:
                 self._shortest = min(self._shortest, timeout)
 
@@ -340,8 +340,8 @@ class AsyncioIo(Io):
     def gate(self, places: int) -> AsyncioGate:
         return AsyncioGate(places)
 
-    def turns(self, places: int) -> AsyncioTurns:
-        return AsyncioTurns(places)
+    def admission(self, places: int) -> AsyncioAdmission:
+        return AsyncioAdmission(places)
 
     def flag(self) -> AsyncioFlag:
         return AsyncioFlag()

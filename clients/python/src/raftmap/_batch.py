@@ -1,4 +1,4 @@
-"""Requests of one turn of the event loop, which share a `Pipeline` message.
+"""Requests of one iteration of the event loop, which share a `Pipeline` message.
 
 Each batch is an HTTP request of its own, so credentials, flow control and idle connections work as for single calls.
 """
@@ -62,7 +62,7 @@ class Part:
 
 
 class Batch:
-    """Collects requests until the turn ends, sends them, and passes on each response as it arrives."""
+    """Collects requests until the iteration ends, sends them, and passes on each response as it arrives."""
 
     def __init__(self, io: Io, server: str, connection: Connection) -> None:
         self._io, self._server, self.connection = io, server, connection

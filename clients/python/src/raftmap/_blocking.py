@@ -22,8 +22,8 @@ from ._lookup import LOOKUPS, literal
 
 T = TypeVar("T")
 
-#: Seconds after which a connection is given up whose other side takes nothing.
-SEND_PATIENCE = 10.0
+#: The client closes a connection whose server accepts no data for so many seconds.
+SEND_TIMEOUT = 10.0
 
 
 def run(call: Coroutine[Any, Any, T]) -> T:
@@ -150,7 +150,7 @@ class BlockingChannel:
                     return
                 data = memoryview(data)[sent:]
             except BlockingIOError:
-                if not self._is_writable(SEND_PATIENCE * 1000):
+                if not self._is_writable(SEND_TIMEOUT * 1000):
                     self.close()
                     raise TimeoutError from None
 
@@ -226,10 +226,10 @@ class BlockingGate:
         return False
 
 
-class BlockingTurns(BlockingGate):
+class BlockingAdmission(BlockingGate):
     _responded_at = -math.inf
 
-    async def take(self, timeout: float) -> bool:
+    async def admit(self, timeout: float) -> bool:
         try:
             self._places.pop()
         except IndexError:
@@ -239,8 +239,6 @@ class BlockingTurns(BlockingGate):
                     return False
                 since = self._responded_at
         return True
-
-    end = BlockingGate.leave
 
     def responded(self) -> None:
         self._responded_at = now()
@@ -273,8 +271,8 @@ class BlockingIo(Io):
     def gate(self, places: int) -> BlockingGate:
         return BlockingGate(places)
 
-    def turns(self, places: int) -> BlockingTurns:
-        return BlockingTurns(places)
+    def admission(self, places: int) -> BlockingAdmission:
+        return BlockingAdmission(places)
 
     def flag(self) -> BlockingFlag:
         return BlockingFlag()

@@ -14,7 +14,7 @@ from functools import partial
 #: Seconds until a lock that is held notices that the machine was suspended.
 NOTICED_WITHIN = 0.1
 #: Seconds that a server has after a suspension to send what it owes. It has probably closed the connection meanwhile.
-AWAKE_PATIENCE = 1.0
+AWAKE_TIMEOUT = 1.0
 
 
 def _first_of(*names: str) -> int | None:

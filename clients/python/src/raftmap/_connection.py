@@ -8,7 +8,7 @@ import threading
 from contextlib import suppress
 
 from ._calls import MEMBERS, TAKE_TURN
-from ._clock import AWAKE_PATIENCE
+from ._clock import AWAKE_TIMEOUT
 from ._credentials import Access
 from ._endpoints import Endpoint
 from ._exchange import Exchange, GoneAway, Interrupted
@@ -27,7 +27,7 @@ BRIEF_BYTES_MAX = 32 << 10
 #: Further room for the responses of a request that stays open: more than two pages with the largest values.
 OPEN_WINDOW = 256 << 20
 #: Seconds that `drop` waits for the lock.
-DROP_PATIENCE = 0.1
+DROP_TIMEOUT = 0.1
 #: The header, up to the length of its value.
 _TIMEOUT_HEADER = encode_headers([("connect-timeout-ms", "")])[:-1]
 
@@ -199,7 +199,7 @@ class Connection:
         """The same for a loop. The garbage collector can close one while its thread holds the lock."""
         if exchange.id not in self._exchanges:
             return
-        if self.lock.acquire(timeout=DROP_PATIENCE):
+        if self.lock.acquire(timeout=DROP_TIMEOUT):
             self.lock.release()
             self.end(exchange)
         else:
@@ -270,11 +270,11 @@ class Connection:
     def tick(self) -> None:
         self._end_dropped()
         now, uptime = self._io.now(), self._io.uptime()
-        if uptime - now > self._asleep + AWAKE_PATIENCE:
+        if uptime - now > self._asleep + AWAKE_TIMEOUT:
             # The machine was suspended. The server has probably closed the connection meanwhile.
             self._asleep, self._awake_since = uptime - now, now
         with self.lock:
-            if 0 <= self._awake_since < now - AWAKE_PATIENCE:
+            if 0 <= self._awake_since < now - AWAKE_TIMEOUT:
                 if self._exchanges and self._received_at < self._awake_since:
                     self._fail(TimeoutError())
                 self._awake_since = -1.0

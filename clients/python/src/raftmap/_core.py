@@ -35,16 +35,16 @@ from ._types import Committed
 
 T = TypeVar("T")
 
-#: How many calls run at once; others wait for their turn. The time of a call begins with it.
+#: How many calls run at once; others wait for admission. The timeout of a call begins when it is admitted.
 CALLS_MAX = 64
 #: How long a transaction waits at one server, which may have lost touch with the others.
 WAIT_AT_ONCE = 20.0
 #: Seconds until a waiting transaction is sent again if it has returned early, as it does after a failed attempt.
 UNAWAITED_PAUSE = 0.5
-#: Those who lost the same server do not turn to the next one at the same moment.
+#: The longest random pause of a poll, so that clients that lost the same server do not all reach the next at once.
 SPREAD = 0.1
-#: A write that was held is not sent again with fewer seconds than this: its outcome would be unknown.
-HELD_MARGIN = 0.5
+#: After it has waited for a turn, a write is not resent with fewer seconds left: its outcome would be unknown.
+RESEND_MARGIN = 0.5
 #: For how many named maps a client keeps a `Core`.
 MAPS_KEPT = 256
 
@@ -60,7 +60,7 @@ class Core:
         self._cluster = Cluster(settings.endpoints, self.home, discover=settings.discover, chance=random.random())
         self._network = Network(settings, io, self._cluster)
         self._scans = Scans(self._network, io, settings.attempt_timeout)
-        self._turns, self._waiting_places = io.turns(CALLS_MAX), io.gate(CALLS_MAX)
+        self._admission, self._waiting_places = io.admission(CALLS_MAX), io.gate(CALLS_MAX)
         self._sessions, self._waiting_sessions = Sessions(io.gate(1)), WaitingSessions(io)
         self._polls: set[Poll] = set()
         self.key_queues = KeyQueues(io)
@@ -118,7 +118,7 @@ class Core:
         try:
             return await (self._write(call, run, self._sessions) if call.is_write else self._read(call, run))
         finally:
-            self._turns.end()
+            self._admission.leave()
 
     async def read_anew(self, attempt: Callable[[], AbstractContextManager[Call[T]]], timeout: float | None) -> T:
         """The same for a read whose attempts differ. Each runs within the context that provides its call."""
@@ -131,10 +131,10 @@ class Core:
                 except Failed as failed:
                     await self._follow(failed, run)
         finally:
-            self._turns.end()
+            self._admission.leave()
 
     async def call_at_once(self, call: Call[T], timeout: float | None = None) -> T:
-        """The same for a call that cannot wait for a turn: a lock would be lost meanwhile."""
+        """The same for a call that cannot wait for admission: a lock would be lost meanwhile."""
         check_seconds("timeout", timeout)
         run = self._run(timeout, is_write=call.is_write)
         return await (self._write(call, run, self._sessions) if call.is_write else self._read(call, run))
@@ -198,7 +198,7 @@ class Core:
             self._polls.discard(poll)
 
     async def scan(self, request: Mapping[str, Any], timeout: float | None, *, is_paced: bool = False) -> Pages:
-        """Starts a scan. Unless it is paced by its reader, it is read to its end. An open one needs no turn."""
+        """Starts a scan. Unless it is paced by its reader, it is read to its end. Only its start needs admission."""
         return await self._stream(self._scans.open if is_paced else self._scans.load, request, timeout)
 
     async def count(self, start: bytes, end: bytes) -> int:
@@ -218,7 +218,7 @@ class Core:
                 except Failed as failed:
                     await self._follow(failed, run)
         finally:
-            self._turns.end()
+            self._admission.leave()
 
     def _run(self, timeout: float | None, *, is_write: bool, waits_until: float = -math.inf) -> Run:
         run = Run(self._settings.timeout if timeout is None else timeout, max(self._io.now(), waits_until), is_write)
@@ -230,7 +230,7 @@ class Core:
             timeout = self._settings.timeout
         else:
             check_seconds("timeout", timeout)
-        if await self._turns.take(timeout):
+        if await self._admission.admit(timeout):
             return Run(timeout, self._io.now(), is_write)
         history = History(is_write)
         reason = f"{CALLS_MAX} other calls of this client are in progress, and no server responds to them"
@@ -277,8 +277,8 @@ class Core:
                         if failed.next is Next.NEW_SESSION:
                             sessions.forget(session)
                         following = await self._follow(failed, run)
-                        # With its old sequence, a held write would stop the later writes of the session.
-                        if following is Next.NEW_SESSION or (failed.was_held and not run.maybe_applied):
+                        # With its old sequence, this write would stop the later ones of the session while it waits.
+                        if following is Next.NEW_SESSION or (failed.waited_for_turn and not run.maybe_applied):
                             break
             finally:
                 session.end(sequence)
@@ -339,7 +339,7 @@ class Core:
                 self.home.record_write(int(response.get("revision", 0)))
         except AttributeError, LookupError, TypeError, ValueError:
             raise Failed.mismatch(server.name) from None
-        self._turns.responded()
+        self._admission.responded()
         return result
 
     async def _attempt_stream(
@@ -362,7 +362,7 @@ class Core:
             failed.next = NEXT_IN_SCAN.get(failed.code, failed.next)
             self._blame(server, failed, run)
             raise
-        self._turns.responded()
+        self._admission.responded()
         return result
 
     def _check_isolation(self, following: Next) -> None:
@@ -377,7 +377,7 @@ class Core:
         except Failed as failed:
             self._blame(server, failed, run)
             raise
-        self._turns.responded()
+        self._admission.responded()
 
     def _blame(self, server: Server, failed: Failed, run: Run) -> None:
         # That the time of the call is over says nothing about the server. But calls with short timeouts must not all
@@ -393,7 +393,7 @@ class Core:
         if following is Next.END:
             raise run.error() from None
         pause = run.pause(failed, random.random())
-        margin = min(HELD_MARGIN, run.timeout / 4) if failed.was_held and run.is_write else 0.0
+        margin = min(RESEND_MARGIN, run.timeout / 4) if failed.waited_for_turn and run.is_write else 0.0
         if self._io.now() + pause + margin >= run.deadline:
             raise run.error(gave_up_after=run.timeout) from None
         await self._io.sleep(pause)

@@ -7,9 +7,9 @@ from collections.abc import Callable
 from . import _transaction_calls as calls
 from ._core import Core
 from ._errors import NotApplied
-from ._hold import Hold
 from ._lease import Lease
 from ._transaction_calls import Found, Place
+from ._turn import Turn
 from ._types import Entry
 
 
@@ -32,12 +32,12 @@ class Fence:
             state = "is lost" if self._lease.is_lost else "was released"
             raise NotApplied(f"the lock {name!r} {state}, so the transaction has written nothing", is_final=True)
 
-    async def confirm(self, hold: Hold, deadline: float) -> None:
+    async def confirm(self, turn: Turn, deadline: float) -> None:
         """Asks the servers. A token is never given twice, so the lock was then held all the time."""
         self.check()
         call = calls.get_in_map(self.place[0], [self.place[1]])
         try:
-            read = await hold.read(self._core(), call, hold.time_for_read(deadline))
+            read = await turn.read(self._core(), call, turn.time_for_read(deadline))
         except NotApplied:
             self.check()
             raise

@@ -80,13 +80,13 @@ class Gate(Protocol):
     def leave(self) -> None: ...
 
 
-class Turns(Protocol):
+class Admission(Protocol):
     """Lets a limited number of calls run. The others wait, without a time limit as long as the servers respond."""
 
-    async def take(self, timeout: float) -> bool:
-        """Waits for a turn. Returns `False` if no server responds for `timeout` seconds meanwhile."""
+    async def admit(self, timeout: float) -> bool:
+        """Waits for a place. Returns `False` if no server responds for `timeout` seconds meanwhile."""
 
-    def end(self) -> None: ...
+    def leave(self) -> None: ...
 
     def responded(self) -> None:
         """A server has responded to a call."""
@@ -109,7 +109,7 @@ class Io(Protocol):
 
     def gate(self, places: int) -> Gate: ...
 
-    def turns(self, places: int) -> Turns: ...
+    def admission(self, places: int) -> Admission: ...
 
     def flag(self) -> Flag: ...
 

@@ -18,7 +18,7 @@ from ._io import Address, LookupTimeout
 #: Seconds after a lookup until the next one starts at the earliest.
 REUSED_FOR = 1.0
 #: Seconds for which a running lookup holds back the earlier answer. A working name server responds sooner.
-PATIENCE = 0.1
+REFRESH_WAIT = 0.1
 
 
 class Lookups:
@@ -81,7 +81,7 @@ class Lookup:
 
     def awaited_until(self, until: float) -> float:
         """How long a caller waits for `over` if it has time until `until`."""
-        return min(until, self._began + PATIENCE) if self.known else until
+        return min(until, self._began + REFRESH_WAIT) if self.known else until
 
     def addresses(self) -> list[Address]:
         """The latest addresses. Fails if the name has never had one."""

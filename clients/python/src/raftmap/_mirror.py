@@ -30,8 +30,10 @@ A = TypeVar("A", bound="AsyncMirror")
 
 #: Seconds until a mirror tries again after an error. A refusal returns at once.
 RETRY_PAUSE = 0.5
-#: Seconds beyond `WAIT` within which a message is prompt, and seconds to ask for the cluster's time.
-PATIENCE = 1.0
+#: A message counts as prompt if it arrives at most so many seconds after the end of the watch's wait.
+PROMPT_MARGIN = 1.0
+#: Seconds to ask for the cluster's time.
+TIME_TIMEOUT = 1.0
 
 _log = logging.getLogger("raftmap")
 
@@ -130,7 +132,7 @@ class Mirrored:
         if not (page := await self._watching._next_page(0 if self._is_failing else WAIT)):
             return False
         arrived_at = uptime()
-        is_prompt = not (page.reset or self._is_failing) and arrived_at - self._clock.arrived_at < WAIT + PATIENCE
+        is_prompt = not (page.reset or self._is_failing) and arrived_at - self._clock.arrived_at < WAIT + PROMPT_MARGIN
         clock = self._clock.after(page, arrived_at, is_prompt=is_prompt)
         self._needs_time |= not is_prompt
         self._apply(page, await self._synchronized(clock, page) if self._needs_time else clock)
@@ -157,7 +159,7 @@ class Mirrored:
         if not any(entry and entry.expires_at_ms for entry in entries):
             return clock
         try:
-            time_ms = await self._watching._core().call_at_once(CLUSTER_TIME, PATIENCE)
+            time_ms = await self._watching._core().call_at_once(CLUSTER_TIME, TIME_TIMEOUT)
         except (NotApplied, ClientClosed) as error:
             self._needs_time = isinstance(error, NotApplied) and not error.is_final
             return clock

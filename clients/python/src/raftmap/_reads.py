@@ -16,9 +16,9 @@ from . import _transaction_calls as calls
 from ._calls import Call, get_many
 from ._core import Core
 from ._errors import ClientClosed, NotApplied, RaftmapError
-from ._hold import Hold
 from ._listing import Listing, Page, Query, Span
 from ._transaction_calls import Found, Place, RangeCondition, Snapshot
+from ._turn import Turn
 from ._types import Entry
 
 T = TypeVar("T")
@@ -42,9 +42,9 @@ class Deadline(NamedTuple):
 
 
 class Reads:
-    def __init__(self, core: Callable[[], Core], hold: Hold, deadline: Deadline, ahead: Snapshot | None) -> None:
+    def __init__(self, core: Callable[[], Core], turn: Turn, deadline: Deadline, ahead: Snapshot | None) -> None:
         """`ahead` has the keys that the function will probably read."""
-        self._core, self._hold, self.deadline = core, hold, deadline
+        self._core, self._turn, self.deadline = core, turn, deadline
         self._revision, self._ahead = (ahead.revision, ahead.found) if ahead else (0, {})
         self._io = core().io
         self._validating = self._io.gate(1)
@@ -203,7 +203,7 @@ class Reads:
         return read
 
     async def _call(self, core: Core, call: Call[T]) -> T:
-        return await self._hold.read(core, call, self._hold.time_for_read(self.deadline.time))
+        return await self._turn.read(core, call, self._turn.time_for_read(self.deadline.time))
 
 
 def _revision(entry: Entry | None) -> int:

@@ -75,8 +75,8 @@ class Failed(Exception):
         self.is_refusal = is_refusal
 
     @property
-    def was_held(self) -> bool:
-        """Whether it has waited for another call's turn until its time was over."""
+    def waited_for_turn(self) -> bool:
+        """Whether the write has waited for the end of another call's turn until its own time was over."""
         return self.code == "OVERLOADED" and self.field == "turn"
 
     @property
@@ -110,8 +110,8 @@ class History:
     def record(self, failed: Failed, servers: Collection[str] = ()) -> Next:
         """Takes in a failed attempt. `servers` are all that could be asked."""
         self._attempts += 1
-        # A write that was held starts at the end of the queue again.
-        if failed.code == "DEADLINE" or failed.was_held:
+        # A write that has waited for a turn in vain starts at the end of the server's queue again.
+        if failed.code == "DEADLINE" or failed.waited_for_turn:
             self.time_factor = min(2 * self.time_factor, TIME_FACTOR_MAX)
         self.maybe_applied |= failed.maybe_applied and self.is_write
         if not failed.code:
@@ -134,9 +134,12 @@ class History:
         return following
 
     def pause(self, failed: Failed, chance: float) -> float:
-        """Seconds before the next attempt. The first failure turns to another server at once. Later pauses grow, and
-        are random (`chance`, below 1), so that clients that failed together do not return together."""
-        if failed.was_held:
+        """Seconds before the next attempt.
+
+        After the first failure, the call asks another server at once. Later pauses grow, and are random (`chance`,
+        below 1), so that clients that failed together do not return together.
+        """
+        if failed.waited_for_turn:
             # It has waited at the server, and a pause would let others pass it.
             return PAUSE_FIRST * chance
         if self._attempts <= 1 and failed.next is not Next.AGAIN:

@@ -9,10 +9,10 @@ from . import _transaction_calls as calls
 from ._coding import Coding
 from ._core import Core, pinned
 from ._errors import NotApplied, RaftmapError
-from ._hold import CONFLICTS_BEFORE_HOLD, Hold, waited_in_vain
 from ._key_queues import KeyQueues
 from ._revisions import Revisions, gave_up
 from ._transaction_calls import Found, Place, Write
+from ._turn import CONFLICTS_BEFORE_TURN, Turn, waited_in_vain
 
 T = TypeVar("T")
 
@@ -25,7 +25,7 @@ class Rewrite:
         first = core()
         self._core, self._coding, self._keys = pinned(core), coding, keys
         self._queues, self._timeout = first.key_queues, first.timeout
-        self.hold = Hold(self._core)
+        self.turn = Turn(self._core)
         self.conflicts = 0
         self._revisions = Revisions()
         #: The entries, unless they have to be read.
@@ -39,10 +39,10 @@ class Rewrite:
 
     async def read(self, timeout: float | None) -> Found:
         """After a conflict, this may need no request."""
-        if self.hold.turn:
+        if self.turn.id:
             await self.end()
-        if self.conflicts >= CONFLICTS_BEFORE_HOLD:
-            await self._take_hold(timeout)
+        if self.conflicts >= CONFLICTS_BEFORE_TURN:
+            await self._take_turn(timeout)
         if self._found is None:
             self._found = await self._get(timeout)
         if self.conflicts:
@@ -54,10 +54,10 @@ class Rewrite:
         """Saves the first `read` its request."""
         self._found = found
 
-    async def _take_hold(self, timeout: float | None) -> None:
+    async def _take_turn(self, timeout: float | None) -> None:
         places = {(self._coding.name, key) for key in self._keys}
         try:
-            self._found = (await self.hold.take(places, places, timeout)).found
+            self._found = (await self.turn.take(places, places, timeout)).found
         except NotApplied as error:
             if waited_in_vain(error):
                 raise self.gave_up(has_waited=True) from None
@@ -67,8 +67,8 @@ class Rewrite:
         """Returns whether the keys were still as `read` has returned them."""
         found = self.found
         self._found, self.needs_read = None, True
-        if self.hold.turn:
-            succeeded = await noting_outages(self._queues, self.hold.commit(found, writes))
+        if self.turn.id:
+            succeeded = await noting_outages(self._queues, self.turn.commit(found, writes))
         else:
             self._found = await noting_outages(self._queues, self._core().call(calls.replace(found, writes), None))
             succeeded = self._found is None
@@ -85,7 +85,7 @@ class Rewrite:
         return self._found == before
 
     def end(self) -> Awaitable[None]:
-        return self.hold.release()
+        return self.turn.release()
 
     def gave_up(self, *, has_waited: bool = False) -> NotApplied:
         changed = sorted(self._revisions.changed)

@@ -167,7 +167,7 @@ class Batch:
                         self._must_wait = False
                     if self._rewrite.needs_read:
                         self._has_latecomer = False
-                        await self._rewrite.read(self._rewrite.hold.time_for_read(deadline))
+                        await self._rewrite.read(self._rewrite.turn.time_for_read(deadline))
                 except (RaftmapError, ClientClosed) as error:
                     self._fail_read(error, deadline)
                     continue

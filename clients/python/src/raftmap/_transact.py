@@ -21,12 +21,12 @@ from ._core import Core, pinned
 from ._errors import NotApplied
 from ._fence import Fence
 from ._functions import Running, check_not_escaping, is_nested
-from ._hold import CONFLICTS_BEFORE_HOLD, Hold, waited_in_vain
 from ._key_queues import Ticket
 from ._listing import Span
 from ._reads import RANGES_MAX, Conflict, Deadline, Reads
 from ._revisions import Revisions, gave_up
 from ._transaction_calls import Place, Snapshot, Write
+from ._turn import CONFLICTS_BEFORE_TURN, Turn, waited_in_vain
 
 T = TypeVar("T")
 
@@ -41,7 +41,7 @@ class Transact:
         self._core, self._io, self._queues = pinned(core), first.io, first.key_queues
         self._timeout, self._fence = first.timeout if timeout is None else timeout, fence
         self._deadline = self._io.now() + self._timeout
-        self._hold, self._ticket, self._may_queue = Hold(self._core), Ticket(), not is_nested()
+        self._turn, self._ticket, self._may_queue = Turn(self._core), Ticket(), not is_nested()
         self._attempts = self._conflicts = 0
         #: The keys and ranges of earlier attempts.
         self._read: set[Place] = set()
@@ -56,7 +56,7 @@ class Transact:
         ahead: Snapshot | None = None
         try:
             while True:
-                reads = Reads(self._core, self._hold, Deadline(self._deadline, self._gave_up), ahead)
+                reads = Reads(self._core, self._turn, Deadline(self._deadline, self._gave_up), ahead)
                 attempt, yields = Attempt(reads, self._queues), False
                 writes: dict[Place, Write] = {}
                 try:
@@ -76,14 +76,14 @@ class Transact:
                     # The function was interrupted, so a value may be half changed and impossible to encode.
                     with suppress(Exception):
                         writes = attempt.writes()
-                await self._hold.release()
+                await self._turn.release()
                 await self._confirm_lock()
                 self._remember(attempt, writes)
                 await self._queue(yields)
                 ahead = await self._prepare_again()
         finally:
             self._queues.leave(self._ticket)
-            await self._hold.release()
+            await self._turn.release()
 
     async def _run_function(
         self, function: Callable[[Attempt], Awaitable[T]], attempt: Attempt
@@ -108,7 +108,7 @@ class Transact:
 
     async def _confirm_lock(self) -> None:
         if self._fence:
-            await self._fence.confirm(self._hold, self._deadline)
+            await self._fence.confirm(self._turn, self._deadline)
 
     async def _commit(self, attempt: Attempt, writes: dict[Place, Write]) -> bool:
         found = attempt.named_by(writes)
@@ -116,7 +116,7 @@ class Transact:
             self._fence.check()
             found = self._fence.added_to(found)
         try:
-            succeeded = await self._hold.commit(found, writes, attempt.reads.range_conditions())
+            succeeded = await self._turn.commit(found, writes, attempt.reads.range_conditions())
         except NotApplied as error:
             raise attempt.reads.explained(error) from None
         self._conflicts += not succeeded
@@ -152,7 +152,7 @@ class Transact:
             ahead = await self._read_ahead()
         except NotApplied as error:
             if waited_in_vain(error):
-                raise self._gave_up(has_waited=self._conflicts >= CONFLICTS_BEFORE_HOLD) from None
+                raise self._gave_up(has_waited=self._conflicts >= CONFLICTS_BEFORE_TURN) from None
             # The function may need other keys this time, so only its own reads can fail it for good.
             if error.is_final:
                 return None
@@ -161,15 +161,15 @@ class Transact:
         return ahead
 
     async def _read_ahead(self) -> Snapshot:
-        timeout = self._hold.time_for_read(self._deadline)
+        timeout = self._turn.time_for_read(self._deadline)
         read, spans = self._read, list(self._asked)
         if self._fence:
             # The lock's renewals must not wait for the turn.
             read = read - {self._fence.place}
             spans = [part for span in spans for part in span.without(*self._fence.place)]
-        if self._conflicts < CONFLICTS_BEFORE_HOLD or not (read or spans):
+        if self._conflicts < CONFLICTS_BEFORE_TURN or not (read or spans):
             return await self._core().call(calls.get(read), timeout)
-        return await self._hold.take(read, self._written | self._added, timeout, spans[-RANGES_MAX:])
+        return await self._turn.take(read, self._written | self._added, timeout, spans[-RANGES_MAX:])
 
     def _gave_up(self, *, has_waited: bool = False) -> NotApplied:
         changed = ""

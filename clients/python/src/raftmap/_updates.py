@@ -50,7 +50,7 @@ class Update(Generic[K, V]):
                     return result
                 if self._io.now() >= deadline:
                     raise rewrite.gave_up()
-                timeout = rewrite.hold.time_for_read(deadline)
+                timeout = rewrite.turn.time_for_read(deadline)
         finally:
             self._queues.leave(self._ticket)
             await rewrite.end()
@@ -93,7 +93,7 @@ class Update(Generic[K, V]):
                 value = self._coding.read(entry)
                 if await rewrite.commit({place: DELETE}):
                     return value
-                timeout = rewrite.hold.time_for_read(deadline)
+                timeout = rewrite.turn.time_for_read(deadline)
         finally:
             await rewrite.end()
         missing: V = MISSING

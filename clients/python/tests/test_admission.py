@@ -1,4 +1,4 @@
-"""Calls of `AsyncClient` that wait for their turn."""
+"""Calls of `AsyncClient` that wait for admission."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from mock_server import MockServer
 from servers import PATIENCE
 
 from raftmap import AsyncClient
-from raftmap._asyncio import AsyncioTurns
+from raftmap._asyncio import AsyncioAdmission
 from raftmap._core import CALLS_MAX
 from raftmap._key_queues import Ticket
 
@@ -23,10 +23,10 @@ async def cancel(tasks: list[Any]) -> None:
     await asyncio.gather(*tasks, return_exceptions=True)
 
 
-async def respond_for(turns: AsyncioTurns, seconds: float) -> None:
+async def respond_for(admission: AsyncioAdmission, seconds: float) -> None:
     end = time.monotonic() + seconds
     while time.monotonic() < end:
-        turns.responded()
+        admission.responded()
         await asyncio.sleep(0)
 
 
@@ -51,7 +51,7 @@ def test_calls_that_wait_share_a_timer(monkeypatch: pytest.MonkeyPatch) -> None:
         asyncio.run(main(server.address))
 
 
-def test_calls_that_are_cancelled_as_they_start_return_their_turns() -> None:
+def test_calls_that_are_cancelled_as_they_start_return_their_places() -> None:
     async def main(address: str) -> None:
         async with AsyncClient(address, timeout=PATIENCE) as client:
             calls = [asyncio.ensure_future(client.put("a", "1")) for _ in range(2 * CALLS_MAX)]
@@ -72,9 +72,9 @@ def test_calls_that_wait_are_not_checked_while_the_servers_respond() -> None:
             return other + float(self)
 
     async def main() -> None:
-        turns = AsyncioTurns(0)
-        calls = [asyncio.ensure_future(turns.take(timeout)) for timeout in (PATIENCE, Counted(2 * PATIENCE))]
-        await respond_for(turns, 0.25)
+        admission = AsyncioAdmission(0)
+        calls = [asyncio.ensure_future(admission.admit(timeout)) for timeout in (PATIENCE, Counted(2 * PATIENCE))]
+        await respond_for(admission, 0.25)
         await cancel(calls)
 
     asyncio.run(main())
@@ -83,15 +83,15 @@ def test_calls_that_wait_are_not_checked_while_the_servers_respond() -> None:
 
 def test_a_call_waits_beyond_its_timeout_until_the_servers_stop_responding() -> None:
     async def main() -> None:
-        turns = AsyncioTurns(0)
-        brief, patient = (asyncio.ensure_future(turns.take(timeout)) for timeout in (0.5, PATIENCE))
+        admission = AsyncioAdmission(0)
+        brief, patient = (asyncio.ensure_future(admission.admit(timeout)) for timeout in (0.5, PATIENCE))
         await asyncio.sleep(0)
         # While the program is busy, it reads no response.
         time.sleep(0.6)
-        await respond_for(turns, 0.6)
+        await respond_for(admission, 0.6)
         assert not brief.done()
         assert await brief is False
-        turns.end()
+        admission.leave()
         assert await patient is True
 
     asyncio.run(main())

@@ -18,7 +18,7 @@ from ._transaction_calls import Found, Place, RangeCondition, Snapshot, Write
 T = TypeVar("T")
 
 #: After so many conflicts, a call asks for a turn.
-CONFLICTS_BEFORE_HOLD = 2
+CONFLICTS_BEFORE_TURN = 2
 #: Seconds to end a turn that has no commit. If nobody can be reached, it ends by itself.
 RELEASE_TIMEOUT = 1.0
 #: Seconds that a read has even if its call has waited for almost all of its time.
@@ -30,14 +30,14 @@ def waited_in_vain(error: NotApplied) -> bool:
     return error.code == "DEADLINE" or error.field == "turn"
 
 
-class Hold:
+class Turn:
     """The requests of a call that may have a turn. Call `release` in any case."""
 
     def __init__(self, core: Callable[[], Core]) -> None:
         """`core` returns the current one, or raises `ClientClosed`."""
         self._core, self._first = core, core()
         self._io = self._first.io
-        self.turn = 0
+        self.id = 0
 
     def time_for_read(self, deadline: float) -> float:
         return max(round(deadline - self._io.now(), 3), min(self._core().timeout, READ_TIMEOUT_MIN))
@@ -53,7 +53,7 @@ class Hold:
             if not written or error.code != "TOO_LARGE":
                 raise
             return await self.take(read, set(), timeout, spans)
-        self.turn = snapshot.turn
+        self.id = snapshot.turn
         return snapshot
 
     @contextmanager
@@ -70,7 +70,7 @@ class Hold:
         except BaseException as error:
             # The call was cancelled, and `release` follows. A task of a closed event loop can send nothing.
             if not isinstance(error, GeneratorExit):
-                self.turn = turn
+                self.id = turn
             raise
 
     def _abandon(self, turn: int) -> None:
@@ -80,17 +80,17 @@ class Hold:
 
     async def read(self, core: Core, call: Call[T], timeout: float | None) -> T:
         """Writes that wait for this turn may occupy all places of the client, so its requests need none."""
-        return await (core.call_at_once if self.turn and call.response is None else core.call)(call, timeout)
+        return await (core.call_at_once if self.id and call.response is None else core.call)(call, timeout)
 
     async def commit(self, found: Found, writes: Mapping[Place, Write], ranges: Sequence[RangeCondition] = ()) -> bool:
-        call, core = calls.commit(found, writes, self.turn, ranges), self._core()
-        succeeded = await (core.call_apart(call) if self.turn else core.call(call, None))
-        self.turn = 0
+        call, core = calls.commit(found, writes, self.id, ranges), self._core()
+        succeeded = await (core.call_apart(call) if self.id else core.call(call, None))
+        self.id = 0
         return succeeded
 
     async def release(self) -> None:
-        if self.turn:
-            turn, self.turn = self.turn, 0
+        if self.id:
+            turn, self.id = self.id, 0
             await self._io.clean_up(self._release(turn))
 
     async def _release(self, turn: int) -> None:
