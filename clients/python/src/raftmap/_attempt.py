@@ -54,12 +54,11 @@ class Attempt:
 
     def put(self, coding: Coding[Any, Any], key: Any, value: Any, ttl_ms: int, *, replaces: bool = False) -> None:
         place = self._begin_write(coding, key)
-        self.slots.put(coding, key, value, ttl_ms, replaces=replaces)
+        self.slots.put(coding, place, key, value, ttl_ms, replaces=replaces)
         self._additions.pop(place, None)
 
     def delete(self, coding: Coding[Any, Any], key: Any) -> None:
-        self._begin_write(coding, key)
-        self.slots.delete(coding, key)
+        self.slots.delete(coding, self._begin_write(coding, key), key)
 
     def move(self, source: Coding[Any, Any], key: Any, target: Coding[Any, Any], target_key: Any) -> None:
         self._begin_write(source, key)
@@ -74,7 +73,7 @@ class Attempt:
             raise TypeError(f"`amount` must be an int, not {type(amount).__name__}")
         place = self._begin_write(coding, key)
         if slot := self.slots.get(place):
-            self.slots.put(coding, key, _sum(coding, place[1], slot.current(), amount), 0)
+            self.slots.put(coding, place, key, _sum(coding, place[1], slot.current(), amount), 0)
         else:
             earlier = self._additions[place][1] if place in self._additions else 0
             self._additions[place] = coding, _checked(coding, place[1], earlier + amount)
@@ -151,6 +150,8 @@ class Attempt:
 
     def named_by(self, writes: dict[Place, Write]) -> Found:
         """The keys that a commit has conditions for. Of those in ranges, only the ones whose expiry it keeps."""
+        if not self._listed:
+            return self.reads.found
         kept = (write.moved_from or place for place, write in writes.items() if write.keeps_expiry)
         return {place: self._listed[place] for place in kept if place in self._listed} | self.reads.found
 

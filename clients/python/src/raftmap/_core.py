@@ -400,9 +400,12 @@ class Core:
         return following
 
 
-def pinned(core: Callable[[], Core]) -> Callable[[], Core]:
-    """For work of several requests, which must not continue elsewhere when a test's fixture redirects the client."""
-    home = core().home
+def pinned(core: Callable[[], Core], first: Core) -> Callable[[], Core]:
+    """For work of several requests, which must not continue elsewhere when a test's fixture redirects the client.
+
+    `first` is the one with which the work begins.
+    """
+    home = first.home
 
     def same() -> Core:
         if (current := core()).home is not home:

@@ -107,12 +107,12 @@ def check_not_nested(queues: KeyQueues, coding: Coding[Any, Any], keys: Iterable
         running = running.outer
 
 
-def is_late(began: float, ended: float, deadline: float, timeout: float) -> bool:
-    """Whether the function of an update has used up the time of its call.
+def function_deadline(now: float, deadline: float, timeout: float) -> float:
+    """When the function of a map's call has to end, if it begins now.
 
-    Its read may have waited beyond the deadline behind other calls of the client. That wait fails no call.
+    Its read may have waited for admission beyond the deadline of the call. That wait fails no call.
     """
-    return ended >= (deadline if began < deadline else began + timeout)
+    return deadline if now < deadline else now + timeout
 
 
 def check_function(function: object) -> None:

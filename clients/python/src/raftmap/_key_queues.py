@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 import threading
 from collections import OrderedDict
-from collections.abc import Collection, Iterable
+from collections.abc import Awaitable, Collection, Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
 from ._errors import NotApplied, RaftmapError
@@ -85,7 +85,7 @@ class KeyQueues:
     """Threads can share it."""
 
     def __init__(self, io: Io) -> None:
-        self._io, self.now = io, io.now
+        self._io = io
         #: Reentrant: a task of a closed loop leaves its queues when it is destroyed.
         self.lock = threading.RLock()
         #: No queue is empty.
@@ -114,6 +114,8 @@ class KeyQueues:
 
     def must_yield(self, ticket: Ticket, written: Collection[Place]) -> bool:
         """Whether a commit would change a key that another queued call reads, without having queued to write it."""
+        if ticket.written.issuperset(written):
+            return False
         with self.lock:
             queues = (self._queues.get(place) for place in written if place not in ticket.written)
             return any(queue and len(queue.readers) > (ticket in queue.readers) for queue in queues)
@@ -166,10 +168,15 @@ class KeyQueues:
             elif ticket in queue.admitted:
                 self._queues.pop(place, None)
 
-    def responded(self) -> None:
+    async def noting_outages[T](self, request: Awaitable[T]) -> T:
+        """Awaits a request, and notes for the queued calls whether the servers respond."""
+        began = self._io.now()
+        try:
+            result = await request
+        except RaftmapError as error:
+            if not error.is_final:
+                outage = self._outage
+                self._outage = (min(began, outage[0]) if outage else began, error)
+            raise
         self._outage = None
-
-    def timed_out(self, began: float, error: RaftmapError) -> None:
-        """No server has completed a request that began then."""
-        outage = self._outage
-        self._outage = (min(began, outage[0]) if outage else began, error)
+        return result

@@ -97,7 +97,7 @@ class Locking:
         check_not_escaping(self._client_core, "lock")
         self._is_taking = True
         try:
-            core = pinned(self._client_core)
+            core = pinned(self._client_core, self._client_core())
             self._last, self._core = await self._take(core), core
             return self._last
         finally:

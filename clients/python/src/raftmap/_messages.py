@@ -51,7 +51,7 @@ _KINDS: dict[Any, Literal["put", "extended", "deleted", "expired"]] = {
 }
 
 
-def encode(message: Mapping[str, Any]) -> bytes:
+def encode(message: object) -> bytes:
     return _ENCODER.encode(message).encode()
 
 

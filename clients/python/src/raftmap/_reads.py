@@ -10,12 +10,14 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
+from functools import cached_property
 from typing import NamedTuple, TypeVar
 
 from . import _transaction_calls as calls
 from ._calls import Call, get_many
 from ._core import Core
 from ._errors import ClientClosed, NotApplied, RaftmapError
+from ._io import Gate
 from ._listing import Listing, Page, Query, Span
 from ._transaction_calls import Found, Place, RangeCondition, Snapshot
 from ._turn import Turn
@@ -46,8 +48,7 @@ class Reads:
         """`ahead` has the keys that the function will probably read."""
         self._core, self._turn, self.deadline = core, turn, deadline
         self._revision, self._ahead = (ahead.revision, ahead.found) if ahead else (0, {})
-        self._io = core().io
-        self._validating = self._io.gate(1)
+        self._io = turn.io
         #: The keys that were read singly.
         self.found: Found = {}
         self._read_bytes = 0
@@ -62,6 +63,11 @@ class Reads:
         self.missed: list[Place] = []
         self.found_later: Found = {}
         self.is_over = self.deletes_range = False
+
+    @cached_property
+    def _validating(self) -> Gate:
+        """Lets one read at a time change the revision."""
+        return self._io.gate(1)
 
     def check(self) -> None:
         if self.is_over:
@@ -87,8 +93,9 @@ class Reads:
     async def get(self, name: str, places: Collection[Place]) -> None:
         """Adds keys of one map to `found`."""
         missing = [place for place in places if place not in self.found]
-        if all(place in self._ahead for place in missing):
-            self.found.update((place, self._ahead[place]) for place in missing)
+        ahead = {place: self._ahead[place] for place in missing if place in self._ahead}
+        if len(ahead) == len(missing):
+            self.found.update(ahead)
             return
         with self._dooming():
             # The revisions of the map `etcd` do not compare with others. With this call, the server refuses it.

@@ -17,7 +17,7 @@ from typing import Any
 from ._coding import Coding
 from ._core import Core
 from ._errors import ClientClosed, NotApplied, OutcomeUnknown, RaftmapError
-from ._functions import Running, check_not_escaping, check_not_nested, is_late, is_nested
+from ._functions import Running, check_not_escaping, check_not_nested, function_deadline, is_nested
 from ._io import Flag
 from ._key_queues import Ticket
 from ._rewrite import Rewrite
@@ -93,7 +93,7 @@ class Batch:
         self._io, self._queues, self._timeout = first.io, first.key_queues, first.timeout
         self._lock = self._queues.lock
         self._ticket, self._must_wait = Ticket(read=[self._place], written=[self._place]), may_queue
-        self._rewrite = Rewrite(core, coding, [key])
+        self._rewrite = Rewrite(core, coding, key)
         self._waiting: OrderedDict[Caller, None] = OrderedDict()
         #: Whether a caller has come since the read began, so that the value may be too old for it.
         self._has_latecomer = False
@@ -183,7 +183,7 @@ class Batch:
         finally:
             if not (owner and self._hand_over()):
                 self._queues.leave(self._ticket)
-                await self._rewrite.end()
+                await self._rewrite.turn.release()
 
     def _next_deadline(self, owner: Caller | None) -> float | None:
         """`None` if the driver has nothing more to do."""
@@ -228,7 +228,7 @@ class Batch:
 
     async def _commit(self, owner: Caller | None) -> None:
         """Runs the next functions, and commits what they have changed."""
-        entry = self._rewrite.found[self._place]
+        entry = self._rewrite.entry
         self._value = stored = entry.value if entry else None
         self._ran, self._ttl_ms, self._full_at = [], 0, self._io.now() + FUNCTIONS_SECONDS
         self._ticket.running_since = self._io.now()
@@ -237,7 +237,7 @@ class Batch:
         self._wake_first()
         try:
             if self._value != stored or self._ttl_ms:
-                succeeded = await self._rewrite.commit({self._place: Write(self._value, self._ttl_ms or None)})
+                succeeded = await self._rewrite.commit(Write(self._value, self._ttl_ms or None))
             else:
                 succeeded = not self._has_latecomer or await self._rewrite.confirm()
         except (RaftmapError, ClientClosed) as error:
@@ -248,8 +248,8 @@ class Batch:
             return self._expire()
         self._finish(self._ran)
         if self._waiting:
-            await self._rewrite.end()
-            self._rewrite = Rewrite(self._core, self._coding, [self._key])
+            await self._rewrite.turn.release()
+            self._rewrite = Rewrite(self._core, self._coding, self._key)
         return None
 
     async def _run_functions(self, owner: Caller | None) -> None:
@@ -290,14 +290,14 @@ class Batch:
 
     def _run(self, caller: Caller, value: bytes | None, caught: type[BaseException]) -> bytes | None:
         """Returns the new value; `None` if the function has failed."""
-        began = self._io.now()
+        deadline = function_deadline(self._io.now(), caller.deadline, self._timeout)
         try:
             with Running(self._queues, (self._place,)):
                 (caller.result, changed), caller.error = caller.change(value), None
         except caught as error:
             caller.error = error
             return None
-        if is_late(began, self._io.now(), caller.deadline, self._timeout):
+        if self._io.now() >= deadline:
             caller.error = self._rewrite.gave_up()
             return None
         return changed

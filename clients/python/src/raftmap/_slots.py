@@ -19,20 +19,22 @@ from ._transaction_calls import Place
 class Slot:
     """The content of a key. A move takes it to another key."""
 
+    # Each key of each run gets one, so the class holds the initial values.
+    moved_from: Place | None = None
+    is_set = False
+    #: The object whose changes in place are written here, and the one that was last set.
+    owned: Tracked | None = None
+    given: Tracked | None = None
+    #: The type as which a read has returned the value, and whether a set has taken its unknown fields elsewhere.
+    returned_as: Coding[Any, Any] | None = None
+    was_carried = False
+    #: Whether a set has created it without any unknown fields to keep.
+    is_new = False
+
     def __init__(self, coding: Coding[Any, Any], key: Any, stored: bytes | None, ttl_ms: int | None = None) -> None:
         self.coding, self.key, self.stored = coding, key, stored
         #: 0: it never expires. `None`: it keeps the expiry with which it was found, at `moved_from` if that is set.
         self.ttl_ms = ttl_ms
-        self.moved_from: Place | None = None
-        self.is_set = False
-        #: The object whose changes in place are written here, and the one that was last set.
-        self.owned: Tracked | None = None
-        self.given: Tracked | None = None
-        #: The type as which a read has returned the value, and whether a set has taken its unknown fields elsewhere.
-        self.returned_as: Coding[Any, Any] | None = None
-        self.was_carried = False
-        #: Whether a set has created it without any unknown fields to keep.
-        self.is_new = False
 
     @property
     def exists(self) -> bool:
@@ -40,9 +42,11 @@ class Slot:
 
     def current(self) -> bytes | None:
         """With the changes in place."""
-        if self.owned and self.owned.has_changed():
-            return self.coding.replacement(self.key, self.owned.value, self.owned.original)
-        return self.stored
+        if not (self.owned and (changed := self.owned.change()) is not None):
+            return self.stored
+        # A fingerprint is text only if the value cannot be written, and then `value` says why.
+        encoded = changed if isinstance(changed, bytes) else self.coding.value(self.key, self.owned.value)
+        return self.coding.merged(self.key, encoded, self.owned.original)
 
 
 class Tracked:
@@ -63,10 +67,15 @@ class Tracked:
     def is_owned(self) -> bool:
         return self.home is not None and self.home.owned is self
 
-    def has_changed(self) -> bool:
+    def change(self) -> bytes | str | None:
+        """Its new fingerprint, if it was changed in place."""
         if self.fingerprint is None or type(self.value) in IMMUTABLE:
-            return False
-        return self.coding.fingerprint(self.value) != self.fingerprint
+            return None
+        now = self.coding.fingerprint(self.value)
+        return None if now == self.fingerprint else now
+
+    def has_changed(self) -> bool:
+        return self.change() is not None
 
 
 class Slots(dict[Place, Slot]):
@@ -81,7 +90,8 @@ class Slots(dict[Place, Slot]):
     def value(self, coding: Coding[Any, Any], slot: Slot) -> Any:
         """Of a key that exists. Each read returns the same object."""
         self._use(coding, slot)
-        self._store_late_change(slot)
+        if slot.given and not slot.given.has_several_targets and self._has_late_change(slot):
+            self._store_late_change(slot, slot.given)
         if not slot.owned:
             assert slot.stored is not None
             value, original = coding.open(coding.key(slot.key), slot.stored)
@@ -90,8 +100,10 @@ class Slots(dict[Place, Slot]):
             owned.fingerprint = original.encoded or coding.fingerprint(value)
         return slot.owned.value
 
-    def put(self, coding: Coding[Any, Any], key: Any, value: Any, ttl_ms: int, *, replaces: bool = False) -> None:
-        place, encoded = (coding.name, coding.key(key)), coding.value(key, value)
+    def put(
+        self, coding: Coding[Any, Any], place: Place, key: Any, value: Any, ttl_ms: int, *, replaces: bool = False
+    ) -> None:
+        encoded = coding.value(key, value)
         slot, read = self.get(place) or Slot(coding, key, None, 0), self._read.get(id(value))
         self._use(coding, slot)
         is_own = slot.owned is not None and slot.owned.value is value
@@ -118,12 +130,14 @@ class Slots(dict[Place, Slot]):
         # Its changes so far were meant for this key. Later ones are meant for its new key, as after a swap.
         if slot.owned and (given := self._given.get(id(slot.owned.value))) and given.has_changed():
             given.fingerprint = None
-        slot.owned, slot.given = None, self._given.setdefault(id(value), Tracked(value, coding))
+        slot.owned = slot.given = None
+        if type(value) in IMMUTABLE:
+            return
+        slot.given = self._given.setdefault(id(value), Tracked(value, coding))
         slot.given.has_several_targets |= slot.given.target not in (None, slot)
         slot.given.target, slot.given.coding, slot.given.fingerprint = slot, coding, encoded
 
-    def delete(self, coding: Coding[Any, Any], key: Any) -> None:
-        place = coding.name, coding.key(key)
+    def delete(self, coding: Coding[Any, Any], place: Place, key: Any) -> None:
         self._removed.append((place, self[place]))
         self._discard(place, Slot(coding, key, None, 0))
 
@@ -143,19 +157,30 @@ class Slots(dict[Place, Slot]):
     def finish(self) -> None:
         """The function has returned. Raises if something that it has set, or has moved by hand, would be lost."""
         for slot in self.values():
-            self._store_late_change(slot)
-            if self._has_late_change(slot):
+            if not (slot.given and self._has_late_change(slot)):
+                continue
+            if slot.given.has_several_targets:
                 raise TypeError(
                     f"the function changed an object after setting it to the key {slot.key!r} of the map "
                     f"{slot.coding.name!r} and to another key, so nothing was written: "
                     "set the object again after the change, or change a copy"
                 )
+            self._store_late_change(slot, slot.given)
         for each in self._superseded.values():
             if each.home and each.has_changed():
                 raise RuntimeError(
                     f"the value of the key {each.home.key!r} of the map {each.coding.name!r} was changed in place "
                     "after the key was used with another type or object: assign the value"
                 )
+        if self._removed:
+            self._check_moves()
+
+    def release(self) -> None:
+        """The attempt is over. A slot and its objects refer to each other, which would cost a garbage collection."""
+        for slot in self.values():
+            slot.owned = slot.given = None
+
+    def _check_moves(self) -> None:
         check_nothing_is_lost(
             [
                 Stored(slot.returned_as, slot.key, slot.stored)
@@ -181,14 +206,11 @@ class Slots(dict[Place, Slot]):
         read = self._read.get(id(slot.given.value))
         return not (read and read.is_owned) and slot.given.has_changed()
 
-    def _store_late_change(self, slot: Slot) -> None:
+    def _store_late_change(self, slot: Slot, given: Tracked) -> None:
         """As in a `dict`, a change reaches the one key that the object was set to."""
-        if not slot.given or slot.given.has_several_targets or not self._has_late_change(slot):
-            return
         assert slot.stored is not None
-        coding, value = slot.given.coding, slot.given.value
-        slot.stored = coding.replacement(slot.key, value, coding.original(slot.stored))
-        slot.given.fingerprint = coding.fingerprint(value)
+        slot.stored = given.coding.replacement(slot.key, given.value, given.coding.original(slot.stored))
+        given.fingerprint = given.coding.fingerprint(given.value)
         self._supersede(slot)
 
     def _use(self, coding: Coding[Any, Any], slot: Slot) -> None:

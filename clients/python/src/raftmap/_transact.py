@@ -25,7 +25,7 @@ from ._key_queues import Ticket
 from ._listing import Span
 from ._reads import RANGES_MAX, Conflict, Deadline, Reads
 from ._revisions import Revisions, gave_up
-from ._transaction_calls import Place, Snapshot, Write
+from ._transaction_calls import Found, Place, Snapshot, Write
 from ._turn import CONFLICTS_BEFORE_TURN, Turn, waited_in_vain
 
 T = TypeVar("T")
@@ -38,10 +38,10 @@ class Transact:
         check_seconds("timeout", timeout)
         check_not_escaping(core, "transact")
         first = core()
-        self._core, self._io, self._queues = pinned(core), first.io, first.key_queues
+        self._core, self._io, self._queues = pinned(core, first), first.io, first.key_queues
         self._timeout, self._fence = first.timeout if timeout is None else timeout, fence
         self._deadline = self._io.now() + self._timeout
-        self._turn, self._ticket, self._may_queue = Turn(self._core), Ticket(), not is_nested()
+        self._turn, self._ticket, self._may_queue = Turn(self._core, first), Ticket(), not is_nested()
         self._attempts = self._conflicts = 0
         #: The keys and ranges of earlier attempts.
         self._read: set[Place] = set()
@@ -53,10 +53,10 @@ class Transact:
         self._revisions = Revisions()
 
     async def run(self, function: Callable[[Attempt], Awaitable[T]]) -> T:
-        ahead: Snapshot | None = None
         try:
+            ahead = await self._begin()
             while True:
-                reads = Reads(self._core, self._turn, Deadline(self._deadline, self._gave_up), ahead)
+                reads = Reads(self._core, self._turn, self._function_deadline(), ahead)
                 attempt, yields = Attempt(reads, self._queues), False
                 writes: dict[Place, Write] = {}
                 try:
@@ -85,6 +85,13 @@ class Transact:
             self._queues.leave(self._ticket)
             await self._turn.release()
 
+    async def _begin(self) -> Snapshot | None:
+        """Returns the keys that are read before the first run. Here, none are known yet."""
+        return None
+
+    def _function_deadline(self) -> Deadline:
+        return Deadline(self._deadline, self._gave_up)
+
     async def _run_function(
         self, function: Callable[[Attempt], Awaitable[T]], attempt: Attempt
     ) -> tuple[T, dict[Place, Write]]:
@@ -104,7 +111,9 @@ class Transact:
         finally:
             reads.is_over, self._ticket.running_since = True, None
         attempt.slots.finish()
-        return result, attempt.writes()
+        writes = attempt.writes()
+        attempt.slots.release()
+        return result, writes
 
     async def _confirm_lock(self) -> None:
         if self._fence:
@@ -115,12 +124,15 @@ class Transact:
         if self._fence:
             self._fence.check()
             found = self._fence.added_to(found)
-        try:
-            succeeded = await self._turn.commit(found, writes, attempt.reads.range_conditions())
-        except NotApplied as error:
-            raise attempt.reads.explained(error) from None
+        succeeded = await self._send_commit(attempt, found, writes)
         self._conflicts += not succeeded
         return succeeded
+
+    async def _send_commit(self, attempt: Attempt, found: Found, writes: dict[Place, Write]) -> bool:
+        try:
+            return await self._turn.commit(found, writes, attempt.reads.range_conditions())
+        except NotApplied as error:
+            raise attempt.reads.explained(error) from None
 
     def _remember(self, failed: Attempt, writes: dict[Place, Write]) -> None:
         found = failed.named_by(writes)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from binascii import b2a_base64
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
 from typing import Any, NamedTuple
@@ -9,7 +10,7 @@ from typing import Any, NamedTuple
 from . import _messages as messages
 from ._calls import TAKE_TURN, Call, Message
 from ._listing import Page, Query, Span
-from ._messages import encode
+from ._messages import encode, extended
 from ._types import Entry
 
 #: The name of a map, and a key in it.
@@ -36,6 +37,17 @@ class Write(NamedTuple):
 
 
 DELETE = Write(deletes=True)
+
+# Each transaction sends these parts, and the JSON encoder would take a tenth of its time. Base64 needs no escapes.
+_base64 = partial(b2a_base64, newline=False)
+_HAS_REVISION = b'{"key":"%s","revision":"%d"}'
+_HAS_EXPIRY = b'{"key":"%s","expiresAtMs":"%d"}'
+_GET = b'{"get":"%s"}'
+_PUT = b'{"put":{"key":"%s","value":"%s","ttlMs":"%d"}}'
+_DELETE = b'{"delete":"%s"}'
+_ADD = b'{"add":{"key":"%s","amount":"%d"}}'
+_EXTEND = b'{"extend":{"key":"%s","ttlMs":"%d"}}'
+_EXPIRE_AT = b'{"expireAt":{"key":"%s","timeMs":"%d"}}'
 
 
 class RangeState(NamedTuple):
@@ -69,14 +81,17 @@ class Snapshot(NamedTuple):
 def get_in_map(name: str, keys: Collection[bytes]) -> Call[Snapshot]:
     """For the `Core` of that map."""
     places = [(name, key) for key in keys]
-    request = encode({"keys": [messages.base64(key) for key in keys]})
-    return Call("Map/Get", request, lambda response: _snapshot(places, response), response=None if keys else {})
+    return Call("Map/Get", _keys(keys), partial(_snapshot, places), response=None if keys else {})
 
 
 def entries_in_map(name: str, keys: Collection[bytes]) -> Call[Found]:
     """The same without the revision and the time."""
     places = [(name, key) for key in keys]
-    return Call("Map/Get", encode({"keys": list(map(messages.base64, keys))}), partial(_found, places))
+    return Call("Map/Get", _keys(keys), partial(_found, places), response=None if keys else {})
+
+
+def _keys(keys: Iterable[bytes]) -> bytes:
+    return b'{"keys":["%s"]}' % b'","'.join(map(_base64, keys))
 
 
 def get(places: Iterable[Place], spans: Sequence[Span] = ()) -> Call[Snapshot]:
@@ -139,13 +154,14 @@ def _snapshot(places: list[Place], response: Message, spans: int = 0) -> Snapsho
 
 
 def _found(places: Collection[Place], response: Message) -> Found:
-    return dict(zip(places, messages.entries(response.get("results", []), len(places)), strict=True))
+    results = zip(places, response.get("results", ()), strict=True)
+    return {place: messages.entry(result.get("entry")) for place, result in results}
 
 
 def replace(found: Found, writes: Mapping[Place, Write]) -> Call[Found | None]:
     """The same as `commit`, for the `Core` of the only map. After a conflict, it returns the current entries."""
     (changes,) = _changes(found, writes).values()
-    request = encode({**changes, "otherwise": [{"get": messages.base64(key)} for _, key in found]})
+    request = b'{%s,"otherwise":[%s]}' % (changes, b",".join([_GET % _base64(key) for _, key in found]))
     return Call(
         "Map/Txn",
         request,
@@ -156,11 +172,12 @@ def replace(found: Found, writes: Mapping[Place, Write]) -> Call[Found | None]:
 
 def commit(found: Found, writes: Mapping[Place, Write], turn: int, ranges: Sequence[RangeCondition]) -> Call[bool]:
     """Writes if all keys and ranges are still as they were found, and returns whether they were."""
-    maps = [{"map": name, **changes} for name, changes in _changes(found, writes).items()]
-    method, request = "Transactions/Commit", {"maps": maps, "turn": str(turn)}
+    maps = [b'{"map":%s,%s}' % (encode(name), changes) for name, changes in _changes(found, writes).items()]
+    method, request = "Transactions/Commit", b'{"maps":[%s],"turn":"%d"}' % (b",".join(maps), turn)
     if ranges:
-        method, request["ranges"] = "RangeTransactions/Commit", list(map(_range_condition, ranges))
-    return Call(method, encode(request), lambda response: response.get("succeeded", False), is_write=True)
+        method = "RangeTransactions/Commit"
+        request = extended(request, b'"ranges":%s' % encode(list(map(_range_condition, ranges))))
+    return Call(method, request, lambda response: response.get("succeeded", False), is_write=True)
 
 
 def _range_condition(condition: RangeCondition) -> dict[str, Any]:
@@ -173,25 +190,28 @@ def release(turn: int) -> Call[None]:
     return Call("Transactions/Commit", encode({"turn": str(turn)}), lambda _: None)
 
 
-def _changes(found: Found, writes: Mapping[Place, Write]) -> dict[str, dict[str, list[Any]]]:
-    maps: dict[str, dict[str, list[Any]]] = {name: {"conditions": [], "then": []} for name, _ in (*found, *writes)}
+def _changes(found: Found, writes: Mapping[Place, Write]) -> dict[str, bytes]:
+    """For each map: its conditions and its operations, as fields in JSON."""
+    maps: dict[str, tuple[list[bytes], list[bytes]]] = {name: ([], []) for name, _ in (*found, *writes)}
     for (name, key), entry in found.items():
-        maps[name]["conditions"].append({"key": messages.base64(key), "revision": str(entry.revision if entry else 0)})
-    for (name, key), write in writes.items():
-        then, encoded = maps[name]["then"], messages.base64(key)
+        maps[name][0].append(_HAS_REVISION % (_base64(key), entry.revision if entry else 0))
+    for place, write in writes.items():
+        then, key = maps[place[0]][1], _base64(place[1])
         if write.deletes:
-            then.append({"delete": encoded})
+            then.append(_DELETE % key)
         elif write.amount is not None:
-            then.append({"add": {"key": encoded, "amount": str(write.amount)}})
+            then.append(_ADD % (key, write.amount))
         elif write.value is None:
-            then.append({"extend": {"key": encoded, "ttlMs": str(write.ttl_ms)}})
+            then.append(_EXTEND % (key, write.ttl_ms or 0))
         else:
-            then.append({"put": messages.put_entry(key, write.value, write.ttl_ms or 0)})
-            source = write.moved_from or (name, key)
+            then.append(_PUT % (key, _base64(write.value), write.ttl_ms or 0))
+            source = write.moved_from or place
             if write.keeps_expiry and (entry := found.get(source)):
                 # A new expiry does not change the revision.
-                expiry = {"key": messages.base64(source[1]), "expiresAtMs": str(entry.expires_at_ms or 0)}
-                maps[source[0]]["conditions"].append(expiry)
+                maps[source[0]][0].append(_HAS_EXPIRY % (_base64(source[1]), entry.expires_at_ms or 0))
                 if entry.expires_at_ms:
-                    then.append({"expireAt": {"key": encoded, "timeMs": str(entry.expires_at_ms)}})
-    return maps
+                    then.append(_EXPIRE_AT % (key, entry.expires_at_ms))
+    return {
+        name: b'"conditions":[%s],"then":[%s]' % (b",".join(conditions), b",".join(then))
+        for name, (conditions, then) in maps.items()
+    }

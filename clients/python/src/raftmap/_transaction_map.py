@@ -13,10 +13,9 @@ from ._blocking import run
 from ._coding import Coding, K, V
 from ._keys import Bound
 from ._listing import Query
-from ._typed import query_of
+from ._typed import query_of, several
 from ._typed_map import TypedMap
 from ._types import to_ttl_ms
-from ._updates import several
 from ._views import Items, Keys, Values
 
 if TYPE_CHECKING:

@@ -33,14 +33,14 @@ def waited_in_vain(error: NotApplied) -> bool:
 class Turn:
     """The requests of a call that may have a turn. Call `release` in any case."""
 
-    def __init__(self, core: Callable[[], Core]) -> None:
-        """`core` returns the current one, or raises `ClientClosed`."""
-        self._core, self._first = core, core()
-        self._io = self._first.io
+    def __init__(self, core: Callable[[], Core], first: Core) -> None:
+        """`core` returns the current one, or raises `ClientClosed`. The call has begun with `first`."""
+        self._core, self._first = core, first
+        self.io = first.io
         self.id = 0
 
     def time_for_read(self, deadline: float) -> float:
-        return max(round(deadline - self._io.now(), 3), min(self._core().timeout, READ_TIMEOUT_MIN))
+        return max(round(deadline - self.io.now(), 3), min(self._core().timeout, READ_TIMEOUT_MIN))
 
     async def take(
         self, read: Set[Place], written: Set[Place], timeout: float | None, spans: Sequence[Span] = ()
@@ -76,7 +76,7 @@ class Turn:
     def _abandon(self, turn: int) -> None:
         """Ends a turn that may have begun. The caller does not wait for that: its time may be over."""
         with suppress(RuntimeError):
-            self._io.spawn(self._release(turn))
+            self.io.spawn(self._release(turn))
 
     async def read(self, core: Core, call: Call[T], timeout: float | None) -> T:
         """Writes that wait for this turn may occupy all places of the client, so its requests need none."""
@@ -91,7 +91,7 @@ class Turn:
     async def release(self) -> None:
         if self.id:
             turn, self.id = self.id, 0
-            await self._io.clean_up(self._release(turn))
+            await self.io.clean_up(self._release(turn))
 
     async def _release(self, turn: int) -> None:
         try:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Coroutine, Iterable
 from datetime import timedelta
+from functools import partial
 from typing import TYPE_CHECKING, Any, Generic, TypedDict, TypeVar
 
 from . import _calls as calls
@@ -16,9 +17,10 @@ from ._functions import check_function, check_not_escaping, check_not_nested, ch
 from ._keys import Bound
 from ._listing import Query, Span
 from ._loops import Loop
+from ._map_transact import MapTransact
+from ._pops import Pop
 from ._transact import Transact
 from ._types import absent, extend, get, put, to_ttl_ms
-from ._updates import Update, several
 
 if TYPE_CHECKING:
 
@@ -86,14 +88,14 @@ class TypedCalls(Generic[K, V]):
 
     async def pop(self, key: K, default: T) -> V | T:
         stored = self._coding.key(key)
-        if stored and (value := await Update(self._core, self._coding).pop(stored)) is not MISSING:
+        if stored and (value := await Pop(self._core, self._coding).pop(stored)) is not MISSING:
             return value
         if default is MISSING:
             raise KeyError(key)
         return default
 
     async def popitem(self) -> tuple[K, V]:
-        return await Update(self._core, self._coding).pop_first()
+        return await Pop(self._core, self._coding).pop_first()
 
     async def setdefault(self, key: K, default: V, ttl: float | timedelta | None) -> V:
         stored = self._coding.key(key)
@@ -194,7 +196,10 @@ class TypedCalls(Generic[K, V]):
     async def transact(
         self, keys: Iterable[K], function: Callable[[dict[K, V]], T], ttl: float | timedelta | None
     ) -> T:
-        return await Update(self._core, self._coding).transact(keys, function, to_ttl_ms(ttl))
+        named, milliseconds = several(keys), to_ttl_ms(ttl)
+        check_function(function)
+        call = MapTransact(self._core, self._coding, named, milliseconds)
+        return await call.run(partial(call.run_on_dict, function))
 
     async def _put_all(self, entries: Any, keywords: dict[str, Any]) -> None:
         if isinstance(entries, (str, bytes, int)):
@@ -244,6 +249,12 @@ def query_of(
 def _loop(core: Callable[[], Core], query: Query, *, keys_only: bool, resume: bool = False) -> Loop:
     request = calls.scan(b"", query.span.start, query.span.end, query.limit, query.reverse, keys_only, False, 0)
     return Loop(core, request, resume=resume)
+
+
+def several(keys: Iterable[K]) -> list[K]:
+    if isinstance(keys, (str, bytes, bytearray, int)) or calls.is_function(keys):
+        raise TypeError(f"several keys are a list, not {type(keys).__name__}")
+    return list(keys)
 
 
 def natural(name: str, number: int) -> int:
