@@ -48,7 +48,7 @@ def public_objects() -> dict[str, griffe.Object]:
     paths = [str(name) for name in package.exports or ()]
     paths += [f"testing.{name}" for name in package["testing"].exports]
     # `lock.lost` returns these, although they are not exported.
-    paths += ["_lock.Lost", "_lock.AsyncLost"]
+    paths += ["_lock.lock.Lost", "_lock.lock.AsyncLost"]
     return {package[path].name: resolved(package[path]) for path in paths}
 
 

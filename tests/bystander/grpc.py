@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass, field
 from urllib.parse import unquote
 
-from raftmap._http2 import Http2, encode_headers, find_header
+from raftmap._network.http2 import Http2, encode_headers, find_header
 
 from .messages import Fields, Rpc, envelope, take_envelopes
 from .wire import Outcome, Reply, Streams, Wire, halves

@@ -23,7 +23,7 @@ def raftmap_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[TemporaryServer]
 
     During the test, the RAFTMAP_* variables lead to it, and so do all clients from `from_environment()`.
     """
-    from raftmap._settings import redirected
+    from raftmap._core.base_client import redirected
     from raftmap.testing import TemporaryServer
 
     try:

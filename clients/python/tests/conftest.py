@@ -24,7 +24,7 @@ from raftmap import (
     AsyncWatch,
     Client,
 )
-from raftmap._lock import AsyncLost
+from raftmap._lock.lock import AsyncLost
 
 ASYNC_TYPED = (AsyncTypedMap, AsyncTypedMirror, AsyncTypedWatch)
 

@@ -17,12 +17,12 @@ from h2.connection import H2Connection
 from h2.events import DataReceived, RequestReceived, StreamEnded
 from h2.exceptions import H2Error
 
-from raftmap._core import Core
-from raftmap._credentials import Credentials
-from raftmap._endpoints import parse_all
-from raftmap._io import Receiver
-from raftmap._messages import CODES, Envelopes
-from raftmap._settings import Settings
+from raftmap._core.core import Core
+from raftmap._network.credentials import Credentials
+from raftmap._network.endpoints import parse_all
+from raftmap._network.settings import Settings
+from raftmap._protocol.messages import CODES, Envelopes
+from raftmap._runtime.io import Receiver
 
 #: What a server can do instead of a response.
 SILENT, LOST = "no response", "the connection breaks"

@@ -12,9 +12,9 @@ from mock_server import MockServer
 from servers import PATIENCE
 
 from raftmap import AsyncClient
-from raftmap._asyncio import AsyncioAdmission
-from raftmap._core import CALLS_MAX
-from raftmap._key_queues import Ticket
+from raftmap._core.core import CALLS_MAX
+from raftmap._core.key_queues import Ticket
+from raftmap._runtime.event_loop import AsyncioAdmission
 
 
 async def cancel(tasks: list[Any]) -> None:
@@ -100,7 +100,7 @@ def test_a_call_waits_beyond_its_timeout_until_the_servers_stop_responding() -> 
 def test_a_call_for_several_keys_is_not_passed_by_later_ones() -> None:
     async def main(address: str) -> None:
         async with AsyncClient(address, timeout=PATIENCE) as client:
-            queues, order = client._core().key_queues, []
+            queues, order = client._open_core().key_queues, []
 
             async def call(keys: str) -> None:
                 places = [("", key.encode()) for key in keys]

@@ -6,7 +6,7 @@ from typing import Any, Literal, NewType
 import pydantic
 import pytest
 
-from raftmap._coding import Coding
+from raftmap._coding.coding import Coding
 
 type Sku = str
 type Place = tuple[Sku, Shelf]

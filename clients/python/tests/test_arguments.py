@@ -13,7 +13,7 @@ from mock_server import MockServer
 from servers import PATIENCE, Servers
 
 from raftmap import Client, ConfigurationError, Entry, absent, add, has_revision, put
-from raftmap._core import CALLS_MAX
+from raftmap._core.core import CALLS_MAX
 
 
 @pytest.fixture(scope="module")

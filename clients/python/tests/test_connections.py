@@ -17,8 +17,8 @@ from mock_server import MockServer
 from servers import PATIENCE, Servers, until
 
 from raftmap import AsyncClient, AsyncWatch, Changes, Client, NotApplied, absent, put
-from raftmap import _connection as connection
-from raftmap import _core as core
+from raftmap._core import core
+from raftmap._network import connection
 
 #: A change, and then none for as long as a test takes.
 PAGE: Any = {"through": "7", "reset": True}

@@ -11,14 +11,13 @@ import pytest
 from fakes import EARLY, LOST, SILENT, SLOW, FakeIo, FakeServer, OpenGate, Response, core, failure, members
 
 from raftmap import Changes, NotApplied, OutcomeUnknown, Watch, absent, put
-from raftmap import _calls as calls
-from raftmap import _messages as messages
-from raftmap._blocking import run
-from raftmap._connection import IDLE_MAX
-from raftmap._core import Core
-from raftmap._lease import Lease
-from raftmap._locking import Locking
-from raftmap._session import Session
+from raftmap._core.core import Core
+from raftmap._core.session import Session
+from raftmap._lock.lease import Lease
+from raftmap._lock.locking import Locking
+from raftmap._network.connection import IDLE_MAX
+from raftmap._protocol import calls, messages
+from raftmap._runtime.blocking import run
 
 PUT = calls.put_many([("a", "1")], None)
 GET = calls.get("a", False, 0)

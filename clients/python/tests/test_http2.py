@@ -11,7 +11,7 @@ from h2.connection import H2Connection
 from h2.events import DataReceived, PingAckReceived, RequestReceived
 from h2.settings import SettingCodes
 
-from raftmap._http2 import Http2, ProtocolError, encode_headers
+from raftmap._network.http2 import Http2, ProtocolError, encode_headers
 
 HEADERS = [(":method", "POST"), (":scheme", "http"), (":authority", "a:1"), (":path", "/")]
 

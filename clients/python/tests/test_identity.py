@@ -15,9 +15,10 @@ from fakes import SILENT, FakeIo, FakeServer, core, failure, members
 from servers import PATIENCE, Servers, until
 
 from raftmap import AsyncClient, Client, NotApplied, put
-from raftmap import _calls as calls
-from raftmap._blocking import run
-from raftmap._home import ABSENT, HEADER, Home, Mark, Sighting
+from raftmap._network.home import ABSENT, Home, Mark, Sighting
+from raftmap._protocol import calls
+from raftmap._protocol.retry import HEADER
+from raftmap._runtime.blocking import run
 
 CASES = json.loads((Path(__file__).parents[3] / "crates/client/tests/affinity.json").read_text())["cases"]
 GET = calls.get("a", False, 0)

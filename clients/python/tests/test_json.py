@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal, NewType, NotRequired, Optional, Type
 import pytest
 
 from raftmap import Client
-from raftmap._json import Json
+from raftmap._coding.json import Json
 
 Name = NewType("Name", str)
 

@@ -89,7 +89,7 @@ def test_calls_run_once_again_after_a_disturbance(servers: Servers, disturbance:
 
         await while_busy([lambda user=user: pay(str(user)) for user in range(CUSTOMERS)], disturb())
         assert set(runs_of_calls[-3 * CUSTOMERS :]) == {1}
-        assert not client._core().key_queues._queues
+        assert not client._open_core().key_queues._queues
 
     with_clients(servers, main)
 
@@ -129,7 +129,7 @@ def test_readers_share_a_key_and_a_writer_waits_only_for_earlier_ones(servers: S
         writer = asyncio.ensure_future(client.transact(write))
         await until(lambda: runs)
         late = Queued(client, other, "price", "c")
-        await until(lambda: len(client._core().key_queues._queues["queues", b"price"].waiting) == 2)
+        await until(lambda: len(client._open_core().key_queues._queues["queues", b"price"].waiting) == 2)
         assert (await shop_of(other).get("price"), late.runs) == (None, 1)
         assert [await each.end() for each in early] == [2, 2]
         await writer
@@ -153,7 +153,7 @@ def test_a_cancelled_writer_holds_back_no_reader(servers: Servers) -> None:
         await until(lambda: early.runs == 2)
         writer = asyncio.ensure_future(shop_of(client).transact(["price"], lambda found: found.update(price=5)))
         late = Queued(client, other, "price", "b")
-        await until(lambda: len(client._core().key_queues._queues["queues", b"price"].waiting) == 2)
+        await until(lambda: len(client._open_core().key_queues._queues["queues", b"price"].waiting) == 2)
         writer.cancel()
         assert (await late.end(), await early.end()) == (2, 2)
 
@@ -223,7 +223,7 @@ def test_a_call_that_has_only_waited_blames_no_writer(servers: Servers) -> None:
         reader = Queued(client, other, "price", "a")
         await until(lambda: reader.runs == 2)
         # Otherwise, the function would count as hanging.
-        (ticket,) = client._core().key_queues._queues["queues", b"price"].admitted
+        (ticket,) = client._open_core().key_queues._queues["queues", b"price"].admitted
         ticket.running_since = None
         with pytest.raises(NotApplied, match=r"^the call waited behind other calls for the same keys; gave up"):
             await client.transact(write, timeout=2)

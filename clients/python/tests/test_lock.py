@@ -17,7 +17,8 @@ import pytest
 from mock_server import MockServer
 from servers import PATIENCE, Servers, until
 
-from raftmap import AsyncClient, Client, NotApplied, NotFree, _core, absent, get, has_value, present, put
+from raftmap import AsyncClient, Client, NotApplied, NotFree, absent, get, has_value, present, put
+from raftmap._core import core
 
 Start = Callable[..., Servers]
 
@@ -25,7 +26,7 @@ Start = Callable[..., Servers]
 def test_waiting_transactions_are_woken_at_once(client: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """Two players pass a ball, and each waits for the other. If a server woke one only at the end of a wait, that would
     take longer than all of the game."""
-    monkeypatch.setattr(_core, "WAIT_AT_ONCE", PATIENCE - 5)
+    monkeypatch.setattr(core, "WAIT_AT_ONCE", PATIENCE - 5)
 
     def play(own: str, other: str) -> int:
         return sum(
@@ -56,7 +57,7 @@ def test_a_transaction_that_waited_in_vain_says_so(client: Any) -> None:
 def test_a_waiting_transaction_ends_with_the_client(
     servers: Servers, kind: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_core, "WAIT_AT_ONCE", 0.5)
+    monkeypatch.setattr(core, "WAIT_AT_ONCE", 0.5)
     with kind(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client, ThreadPoolExecutor(1) as threads:
         waiting = threads.submit(client.transact, [present("never")], [], wait=float("inf"))
         client.get("never")

@@ -11,11 +11,12 @@ from typing import Any
 import pytest
 from servers import PATIENCE, Servers
 
-from raftmap import Client, _lookup
-from raftmap._asyncio import AsyncioIo
-from raftmap._blocking import BlockingIo, run
-from raftmap._clock import now
-from raftmap._io import LookupTimeout
+from raftmap import Client
+from raftmap._runtime import lookup
+from raftmap._runtime.blocking import BlockingIo, run
+from raftmap._runtime.clock import now
+from raftmap._runtime.event_loop import AsyncioIo
+from raftmap._runtime.io import LookupTimeout
 
 
 @pytest.mark.parametrize("kind", ["threads", "asyncio"])
@@ -40,12 +41,12 @@ def test_an_answer_serves_until_a_newer_one_replaces_it(monkeypatch: pytest.Monk
         return found[0][4][0]
 
     def answer(address: str | None) -> None:
-        lookup = _lookup.LOOKUPS.start(host, 1)
+        started = lookup.LOOKUPS.start(host, 1)
         answers.put(address)
-        lookup.over.result(PATIENCE)
+        started.over.result(PATIENCE)
 
     monkeypatch.setattr(socket, "getaddrinfo", getaddrinfo)
-    monkeypatch.setattr(_lookup, "REUSED_FOR", -1.0)
+    monkeypatch.setattr(lookup, "REUSED_FOR", -1.0)
     with pytest.raises(LookupTimeout):
         resolve(0.01)
     for address, expected in [("127.0.0.2", "127.0.0.2"), (None, "127.0.0.2"), ("127.0.0.3", "127.0.0.3")]:
@@ -56,7 +57,7 @@ def test_an_answer_serves_until_a_newer_one_replaces_it(monkeypatch: pytest.Monk
 
 def test_all_servers_are_looked_up_before_they_are_needed(monkeypatch: pytest.MonkeyPatch, servers: Servers) -> None:
     asked: set[int] = set()
-    monkeypatch.setattr(_lookup.LOOKUPS, "start_ahead", lambda _host, port: asked.add(port))
+    monkeypatch.setattr(lookup.LOOKUPS, "start_ahead", lambda _host, port: asked.add(port))
     with Client(servers.endpoints[:1], certs=servers.certs) as client:
         client.get("absent")
     assert asked == {int(endpoint.rpartition(":")[2]) for endpoint in servers.endpoints}

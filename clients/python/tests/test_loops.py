@@ -12,9 +12,10 @@ import pytest
 from fakes import SILENT, FakeIo, FakeServer, core, members
 from servers import PATIENCE, Servers, until
 
-from raftmap import AsyncClient, Client, NotApplied, _loops
-from raftmap._blocking import run
-from raftmap._core import CALLS_MAX
+from raftmap import AsyncClient, Client, NotApplied
+from raftmap._core import loops
+from raftmap._core.core import CALLS_MAX
+from raftmap._runtime.blocking import run
 
 PAGE: Any = {"revision": "5", "entries": [{"key": "YQ==", "value": "MQ=="}], "done": True}
 ROWS = 3000
@@ -85,7 +86,7 @@ def test_a_slow_loop_keeps_its_revision(slow_loops: subprocess.Popen[str]) -> No
 def test_a_loop_continues_after_a_failover_only_with_resume(
     start: Callable[..., Servers], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_loops, "REPORT_INTERVAL", 0.02)
+    monkeypatch.setattr(loops, "REPORT_INTERVAL", 0.02)
     servers = start(tls=False)
 
     async def main(client: Client) -> None:

@@ -15,7 +15,7 @@ from mock_server import MockServer
 from servers import PATIENCE, Servers, until
 
 from raftmap import AsyncClient, AsyncMirror, Change, Changes, Client, NotApplied
-from raftmap._mirror_clock import MirrorClock
+from raftmap._watch.mirror_clock import MirrorClock
 
 
 def test_a_mirror_follows_every_change(client: Any) -> None:

@@ -14,7 +14,8 @@ from typing import Any
 import pytest
 from servers import PATIENCE, Servers
 
-from raftmap import Client, DecodeError, NotApplied, _transaction_calls
+from raftmap import Client, DecodeError, NotApplied
+from raftmap._protocol import transaction_calls
 
 
 def connect(servers: Servers, kind: Any = Client) -> Any:
@@ -102,8 +103,8 @@ def test_a_range_delete_reads_neither_values_nor_the_type_of_keys(client: Any, r
 
 def test_a_range_that_does_not_fit_is_refused_early(client: Any, raw: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     fill(raw, 30_000)
-    keys, page, asked = client.typed("removals", str, int), _transaction_calls.page, []
-    monkeypatch.setattr(_transaction_calls, "page", lambda *options: (asked.append(options[1]), page(*options))[1])
+    keys, page, asked = client.typed("removals", str, int), transaction_calls.page, []
+    monkeypatch.setattr(transaction_calls, "page", lambda *options: (asked.append(options[1]), page(*options))[1])
     with pytest.raises(NotApplied, match=r"nothing was deleted: pass a `limit`.*until it returns 0"):
         keys.delete_range(prefix="k")
     assert sum(asked) < keys.count() == 30_000

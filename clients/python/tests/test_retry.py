@@ -11,10 +11,10 @@ import pytest
 from fakes import LOST, SILENT, FakeIo, FakeServer, core, failure
 
 from raftmap import NotApplied, OutcomeUnknown
-from raftmap import _calls as calls
-from raftmap._blocking import run
-from raftmap._messages import CODES, refused
-from raftmap._retry import NEXT_IN_SCAN, Next
+from raftmap._protocol import calls
+from raftmap._protocol.messages import CODES, refused
+from raftmap._protocol.retry import NEXT_IN_SCAN, Next
+from raftmap._runtime.blocking import run
 
 #: It is a part of the repository, not of the package.
 PROTOCOL = Path(__file__).parents[3] / "crates/proto/proto"

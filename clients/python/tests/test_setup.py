@@ -14,7 +14,7 @@ import pytest
 from servers import PATIENCE, Servers, free_ports, raftmap
 
 from raftmap import Client, ConfigurationError, NotApplied, OutcomeUnknown
-from raftmap._endpoints import parse_all
+from raftmap._network.endpoints import parse_all
 
 
 def works(client: Client) -> bool:

@@ -7,8 +7,8 @@ import math
 import pytest
 from fakes import WORK, FakeIo, FakeServer, core, failure, members
 
-from raftmap import _calls as calls
-from raftmap._blocking import run
+from raftmap._protocol import calls
+from raftmap._runtime.blocking import run
 
 PUT = calls.put_many([("a", "1")], None)
 

@@ -20,9 +20,11 @@ import freezegun
 import pytest
 from servers import BINARY, PATIENCE, Servers, until
 
-from raftmap import AsyncClient, Client, NotApplied, _isolation, _server_process
-from raftmap._endpoints import Endpoint, parse
-from raftmap._settings import redirected
+from raftmap import AsyncClient, Client, NotApplied
+from raftmap._core.base_client import redirected
+from raftmap._network import isolation
+from raftmap._network.endpoints import Endpoint, parse
+from raftmap._testing import server_process
 from raftmap.testing import TemporaryServer
 
 PAGE = Path(__file__).parents[3] / "docs/test-servers.md"
@@ -229,8 +231,8 @@ def test_a_failed_start_says_why(mock_program: Mock, script: str) -> None:
 def test_a_program_that_hangs_is_killed(mock_program: Mock, monkeypatch: pytest.MonkeyPatch) -> None:
     mock_program("""echo '{"endpoint": "127.0.0.1:1", "redis": "", "etcd": ""}'; while :; do sleep 0.1; done""")
     server = TemporaryServer()
-    monkeypatch.setattr(_server_process, "TIMEOUT", 0.1)
-    monkeypatch.setattr(_server_process, "GRACE", 0.1)
+    monkeypatch.setattr(server_process, "TIMEOUT", 0.1)
+    monkeypatch.setattr(server_process, "GRACE", 0.1)
     with freezegun.freeze_time("2020-03-01"):
         with pytest.raises(RuntimeError, match=r"did not stop within 0\.1 s"):
             server.stop()
@@ -418,7 +420,7 @@ def test_other_machines_count_as_real_clusters() -> None:
     with TemporaryServer() as server:
         port = parse(server.endpoint).port
         for host, is_real in {"db1": True, "192.0.2.1": True, "::1": False, "localhost": False}.items():
-            assert bool(_isolation.refusal([Endpoint(host, port)], _isolation.active)) == is_real
+            assert bool(isolation.refusal([Endpoint(host, port)], isolation.active)) == is_real
 
 
 @pytest.mark.usefixtures("production")

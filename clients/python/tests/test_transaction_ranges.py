@@ -17,7 +17,7 @@ from mock_server import MockServer
 from servers import PATIENCE, Servers, until
 
 from raftmap import AsyncClient, Client, DecodeError, NotApplied, OutcomeUnknown, TypedMap
-from raftmap._listing import Page, Query, Span, merge
+from raftmap._protocol.listing import Page, Query, Span, merge
 from raftmap._types import Entry
 
 CALLERS = 64

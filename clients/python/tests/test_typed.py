@@ -258,9 +258,9 @@ def test_leaving_a_loop_ends_its_scan(servers: Servers, raw: Client, name: str) 
     async def main() -> None:
         async with AsyncClient(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client:
             async for _ in client.typed(name, int, str).items():
-                assert is_scanning(client._core())
+                assert is_scanning(client._open_core())
                 break
-            core = client._core()
+            core = client._open_core()
             await asyncio.to_thread(until, "the end of the scan", lambda: not is_scanning(core))
 
     large = raw.typed(name, int, str)

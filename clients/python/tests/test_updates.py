@@ -18,9 +18,9 @@ from mock_server import MockServer
 from servers import PATIENCE, Servers, until
 
 from raftmap import AsyncClient, Client, NotApplied, OutcomeUnknown
-from raftmap._blocking import run
-from raftmap._coding import Coding
-from raftmap._typed import TypedCalls
+from raftmap._coding.coding import Coding
+from raftmap._runtime.blocking import run
+from raftmap._typed.typed_calls import TypedCalls
 
 CALLERS = 64
 ACCOUNTS = [f"account/{number}" for number in range(8)]
@@ -132,7 +132,7 @@ def test_callers_of_one_client_queue_in_order_and_leave_nothing_behind(servers: 
             await asyncio.wait(calls)
             assert await log.pop("a") == [number for number in range(30) if number % 5]
             assert set(runs.values()) == {1}
-            assert not client._core().key_queues._queues
+            assert not client._open_core().key_queues._queues
 
     asyncio.run(main())
 

@@ -18,8 +18,8 @@ import pydantic
 import pytest
 
 from raftmap import DecodeError
-from raftmap._coding import Coding
-from raftmap._kept_fields import Merge, WouldDrop, parse
+from raftmap._coding.coding import Coding
+from raftmap._coding.kept_fields import Merge, WouldDrop, parse
 
 SHARED = Path(__file__).parents[3] / "tests/typed"
 EVERYDAY, KEPT = (json.loads((SHARED / f"{name}.json").read_bytes()) for name in ("everyday", "kept-fields"))

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from servers import PATIENCE, Servers, until
 
-from raftmap import Client, Entry, NotApplied, _watch, extend
+from raftmap import Client, Entry, NotApplied, extend
 
 Start = Callable[..., Servers]
 
@@ -118,7 +118,7 @@ def test_a_watch_continues_at_another_server(start: Start, kind: Any, how: signa
 def test_a_watch_can_be_closed_while_it_waits(
     servers: Servers, kind: Any, closes: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_watch, "WAIT", PATIENCE - 5)
+    monkeypatch.setattr("raftmap._watch.watch.WAIT", PATIENCE - 5)
     with kind(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client:
         client.put("closing", "1")
         watch = client.watch("closing")

@@ -11,7 +11,7 @@ import pytest
 from servers import PATIENCE
 
 from raftmap import NotApplied
-from raftmap._network import _describe
+from raftmap._network.network import _describe
 
 
 def test_a_connection_to_a_silent_server_is_closed(kind: Any, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -15,19 +15,18 @@ PYTEST_DONT_REWRITE: without this word, pytest warns if a package with a plugin 
 """
 
 from ._async_client import AsyncClient, AsyncScan
-from ._async_transaction_map import AsyncTransactionMap
-from ._async_typed_map import AsyncTypedMap
 from ._client import Client, Scan
-from ._coding import Codec
+from ._coding.coding import Codec
+from ._core.functions import outside_transaction
 from ._errors import ConfigurationError, DecodeError, NotApplied, NotFree, OutcomeUnknown, RaftmapError
-from ._functions import outside_transaction
-from ._lock import AsyncLock, Lock
-from ._mirror import AsyncMirror, Mirror
-from ._transaction import AsyncTransaction, Transaction
-from ._transaction_map import TransactionMap
-from ._typed_map import TypedMap
-from ._typed_mirror import AsyncTypedMirror, TypedMirror
-from ._typed_watch import AsyncTypedWatch, TypedChange, TypedChanges, TypedWatch
+from ._lock.lock import AsyncLock, Lock
+from ._typed.async_map import AsyncTypedMap
+from ._typed.async_transaction_map import AsyncTransactionMap
+from ._typed.map import TypedMap
+from ._typed.mirror import AsyncTypedMirror, TypedMirror
+from ._typed.transaction import AsyncTransaction, Transaction
+from ._typed.transaction_map import TransactionMap
+from ._typed.watch import AsyncTypedWatch, TypedChange, TypedChanges, TypedWatch
 from ._types import (
     Change,
     Changes,
@@ -51,7 +50,8 @@ from ._types import (
     present,
     put,
 )
-from ._watch import AsyncWatch, Watch
+from ._watch.mirror import AsyncMirror, Mirror
+from ._watch.watch import AsyncWatch, Watch
 
 __all__ = [
     "AsyncClient",

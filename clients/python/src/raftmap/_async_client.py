@@ -11,32 +11,33 @@ from datetime import timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeForm, TypeVar, overload
 
-from . import _calls as calls
 from ._arguments import MISSING, check_flag, check_leader_value, check_map_name
-from ._async_typed_map import AsyncTypedMap
-from ._asyncio import AsyncioIo
-from ._calls import Call, Text
-from ._coding import Codec, Coding, K, V
-from ._core import Core
+from ._coding.coding import Codec, Coding, K, V
+from ._coding.pydantic import Adapter
+from ._core.base_client import BaseClient
+from ._core.core import Core
+from ._core.functions import check_not_escaping
+from ._core.loops import Loop, iterate_async
 from ._errors import ClientClosed
-from ._forks import renew_in_children
-from ._functions import check_not_escaping
-from ._lock import AsyncLock
-from ._loops import Loop, iterate_async
-from ._mirror import AsyncMirror
-from ._pages import Pages
-from ._pydantic import Adapter
-from ._settings import Configured, Settings
-from ._transact import Transact
-from ._transaction import AsyncTransaction
+from ._lock.lock import AsyncLock
+from ._network.pages import Pages
+from ._network.settings import Settings
+from ._protocol import calls
+from ._protocol.calls import Call, Text
+from ._runtime.event_loop import AsyncioIo
+from ._runtime.forks import renew_in_children
+from ._transactions.transact import Transact
+from ._typed.async_map import AsyncTypedMap
+from ._typed.transaction import AsyncTransaction
 from ._types import Cleared, Committed, Condition, Entry, Members, Operation, Written
-from ._watch import AsyncWatch
+from ._watch.mirror import AsyncMirror
+from ._watch.watch import AsyncWatch
 
 T = TypeVar("T")
 C = TypeVar("C", bound="AsyncClient")
 
 
-class AsyncClient(Configured):
+class AsyncClient(BaseClient):
     """The client for `asyncio`. It has the arguments and methods of `Client`, and returns the `Async` classes.
 
     Await every method except `map`, `typed`, `scan`, `watch`, `lock` and `lead`. The function of `transact` is `async`.
@@ -51,7 +52,6 @@ class AsyncClient(Configured):
         self._cores: dict[asyncio.AbstractEventLoop, Core] = {}
         #: Each thread can have a loop. Reentrant: a task of a closed loop can use the client while it is destroyed.
         self._cores_lock = threading.RLock()
-        self._owner: AsyncClient | None = None
         self._watches: weakref.WeakSet[AsyncWatch] = weakref.WeakSet()
         renew_in_children(self)
 
@@ -84,7 +84,8 @@ class AsyncClient(Configured):
         `Codec`, or a type that is stored as JSON. `Client.typed` lists these types.
         """
         coding: Coding[K, Any] = Coding(name, keys, values)
-        return AsyncTypedMap(self.map(name), coding)
+        client = self.map(name)
+        return AsyncTypedMap(client, client.watch, coding)
 
     async def maps(self, *, timeout: float | None = None) -> list[str]:
         """Returns the names of the maps that have keys, as far as this client may read any of them.
@@ -198,13 +199,13 @@ class AsyncClient(Configured):
         `otherwise`, it can wait until they hold, for up to `wait` seconds beyond the timeout.
         """
         if calls.is_function_form(conditions, then, otherwise, wait):
-            running = Transact(self._core, timeout).run(
+            running = Transact(self._open_core, timeout).run(
                 lambda attempt: AsyncTransaction(self, attempt)._run(conditions)
             )
             return await running
         call = calls.transact(conditions, then, otherwise, wait)
-        check_not_escaping(self._core, "transact")
-        return await self._core().transact(call, wait, timeout)
+        check_not_escaping(self._open_core, "transact")
+        return await self._open_core().transact(call, wait, timeout)
 
     def scan(
         self,
@@ -228,7 +229,7 @@ class AsyncClient(Configured):
         """
         check_flag("resume", resume)
         request = calls.scan(prefix, start, end, limit, reverse, keys_only, stale, min_revision)
-        return AsyncScan(lambda: Loop(self._core, request, timeout, resume=resume))
+        return AsyncScan(lambda: Loop(self._open_core, request, timeout, resume=resume))
 
     def watch(
         self,
@@ -251,7 +252,7 @@ class AsyncClient(Configured):
         has responded for `timeout` seconds, also later on. To continue, iterate again.
         """
         self._check_open()
-        watch = AsyncWatch(self._core, calls.watch(prefix, keys, start, end, keys_only), after, timeout)
+        watch = AsyncWatch(self._open_core, calls.watch(prefix, keys, start, end, keys_only), after, timeout)
         self._watches.add(watch)
         return watch
 
@@ -285,7 +286,7 @@ class AsyncClient(Configured):
 
     async def members(self, *, timeout: float | None = None) -> Members:
         """Returns the servers of the cluster, as one of them knows them."""
-        return await self._core().call(calls.MEMBERS, timeout)
+        return await self._open_core().call(calls.MEMBERS, timeout)
 
     async def close(self) -> None:
         """Closes the connections. The client cannot be used after that."""
@@ -306,14 +307,14 @@ class AsyncClient(Configured):
         await self.close()
 
     def _call(self, instead: str, call: Call[T], timeout: float | None) -> Awaitable[T]:
-        check_not_escaping(self._core, instead)
-        return self._core().call(call, timeout)
+        check_not_escaping(self._open_core, instead)
+        return self._open_core().call(call, timeout)
 
     def _check_open(self) -> None:
         if self._is_closed or (self._owner and self._owner._is_closed):
             raise ClientClosed
 
-    def _core(self) -> Core:
+    def _open_core(self) -> Core:
         # An update asks seven times, so the usual way calls no other method of this class.
         owner, loop = self._owner or self, asyncio.get_running_loop()
         if self._is_closed or owner._is_closed:

@@ -10,32 +10,33 @@ from datetime import timedelta
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, TypeForm, TypeVar, overload
 
-from . import _calls as calls
 from ._arguments import MISSING, check_flag, check_leader_value, check_map_name
-from ._blocking import BlockingIo, run
-from ._calls import Call, Text
-from ._coding import Codec, Coding, K, V
-from ._core import Core
+from ._coding.coding import Codec, Coding, K, V
+from ._coding.pydantic import Adapter
+from ._core.base_client import BaseClient
+from ._core.core import Core
+from ._core.functions import check_not_escaping
+from ._core.loops import Loop, iterate
 from ._errors import ClientClosed
-from ._forks import renew_in_children
-from ._functions import check_not_escaping
-from ._lock import Lock
-from ._loops import Loop, iterate
-from ._mirror import Mirror
-from ._pages import Pages
-from ._pydantic import Adapter
-from ._settings import Configured, Settings
-from ._transact import Transact
-from ._transaction import Transaction
-from ._typed_map import TypedMap
+from ._lock.lock import Lock
+from ._network.pages import Pages
+from ._network.settings import Settings
+from ._protocol import calls
+from ._protocol.calls import Call, Text
+from ._runtime.blocking import BlockingIo, run
+from ._runtime.forks import renew_in_children
+from ._transactions.transact import Transact
+from ._typed.map import TypedMap
+from ._typed.transaction import Transaction
 from ._types import Cleared, Committed, Condition, Entry, Members, Operation, Written
-from ._watch import Watch
+from ._watch.mirror import Mirror
+from ._watch.watch import Watch
 
 T = TypeVar("T")
 C = TypeVar("C", bound="Client")
 
 
-class Client(Configured):
+class Client(BaseClient):
     """A client of one cluster, for all threads of a program.
 
     `typed` returns a map that converts keys and values. The client's own calls work with bytes and revisions: their
@@ -55,8 +56,6 @@ class Client(Configured):
 
     def _start(self) -> None:
         self._core = Core(self._settings, BlockingIo())
-        #: Of a client for another map: the one that has the connections.
-        self._owner: Client | None = None
         self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
         renew_in_children(self)
 
@@ -114,7 +113,8 @@ class Client(Configured):
         `TypedMap[str, int | None]`.
         """
         coding: Coding[K, Any] = Coding(name, keys, values)
-        return TypedMap(self.map(name), coding)
+        client = self.map(name)
+        return TypedMap(client, client.watch, coding)
 
     def maps(self, *, timeout: float | None = None) -> list[str]:
         """Returns the names of the maps that have keys, as far as this client may read any of them.

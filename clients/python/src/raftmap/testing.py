@@ -14,9 +14,9 @@ import os
 from typing import TypeVar
 
 from ._client import Client
-from ._isolation import Isolation
-from ._server_process import ServerProcess
-from ._settings import endpoints_outside_tests
+from ._core.base_client import endpoints_outside_tests
+from ._network.isolation import Isolation
+from ._testing.server_process import ServerProcess
 
 __all__ = ["TemporaryServer"]
 

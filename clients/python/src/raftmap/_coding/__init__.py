@@ -1,0 +1,1 @@
+"""How typed maps turn their keys and values into bytes, and back."""

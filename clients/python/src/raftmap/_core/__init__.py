@@ -1,0 +1,1 @@
+"""What all calls of a client share: retries, sessions and queues."""

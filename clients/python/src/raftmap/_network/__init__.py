@@ -1,0 +1,1 @@
+"""The servers, the connections to them, and single requests."""

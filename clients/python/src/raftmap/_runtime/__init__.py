@@ -1,0 +1,1 @@
+"""Sockets, time and waiting, for threads and for event loops."""

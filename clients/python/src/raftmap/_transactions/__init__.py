@@ -1,0 +1,1 @@
+"""Updates and transactions, which run a function again until its writes are committed."""

@@ -1,0 +1,1 @@
+"""Typed maps, also within transactions, and their watches and mirrors."""

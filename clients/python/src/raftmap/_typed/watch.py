@@ -1,0 +1,103 @@
+"""Watches of typed maps."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from dataclasses import dataclass
+from typing import Generic, Literal
+
+from .._coding.coding import Coding, K, V
+from .._types import Change, Changes
+from .._watch.watch import AsyncWatch, Watch
+
+
+class TypedChange(Generic[K, V]):
+    """A change of one key of a typed map.
+
+    A key or value of another type does not end the watch: only reading `key` or `value` raises `DecodeError`.
+    """
+
+    def __init__(self, change: Change, coding: Coding[K, V]) -> None:
+        self._change, self._coding = change, coding
+        self.kind: Literal["put", "extended", "deleted", "expired"] = change.kind
+        """`put` if the key was set, or existed when the watch began; `extended` if only its expiry has changed."""
+        self.revision = change.revision
+        """The revision of the write that changed the key."""
+        self.expires_at_ms = change.entry.expires_at_ms if change.entry else None
+        """When the key expires, in milliseconds since 1970 by the cluster's clock; `None` if never, or if it is gone.
+        """
+
+    @property
+    def key(self) -> K:
+        """The key."""
+        return self._coding.read_key(self._change.key)
+
+    @property
+    def value(self) -> V | None:
+        """The value from then on; `None` if the key was deleted or has expired."""
+        return self._coding.read(self._change.entry) if self._change.entry else None
+
+    def __repr__(self) -> str:
+        return f"<TypedChange: {self.kind} {self._coding.describe(self._change.key)} at revision {self.revision}>"
+
+
+@dataclass(frozen=True)
+class TypedChanges(Generic[K, V]):
+    """A batch of a typed map's watch: all changes up to one revision since the last batch."""
+
+    reset: bool
+    """Whether the batch has all entries, so that it replaces your copy.
+
+    That holds for the first batch, and if the servers have discarded changes that the watch needs.
+    """
+    changes: list[TypedChange[K, V]]
+    """The changes, in order."""
+    revision: int
+    """Nothing is missing up to this revision. Pass it as `after` to continue in another watch."""
+    time_ms: int
+    """The cluster's time, in milliseconds since 1970. Treat entries that expire by then as gone."""
+
+
+def _typed(changes: Changes, coding: Coding[K, V]) -> TypedChanges[K, V]:
+    typed = [TypedChange(change, coding) for change in changes.changes]
+    return TypedChanges(changes.reset, typed, changes.revision, changes.time_ms)
+
+
+class TypedWatch(Iterator[TypedChanges[K, V]]):
+    """Iterates over batches of `TypedChanges`, like `Watch`. `with` closes it."""
+
+    def __init__(self, watch: Watch, coding: Coding[K, V]) -> None:
+        self._watch, self._coding = watch, coding
+
+    def __next__(self) -> TypedChanges[K, V]:
+        return _typed(next(self._watch), self._coding)
+
+    def close(self) -> None:
+        """Ends the watch and its loop, also from another thread. So does closing the client."""
+        self._watch.close()
+
+    def __enter__(self) -> TypedWatch[K, V]:
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self.close()
+
+
+class AsyncTypedWatch(AsyncIterator[TypedChanges[K, V]]):
+    """Like `TypedWatch`, for `async for` and `async with`. Await `close`."""
+
+    def __init__(self, watch: AsyncWatch, coding: Coding[K, V]) -> None:
+        self._watch, self._coding = watch, coding
+
+    async def __anext__(self) -> TypedChanges[K, V]:
+        return _typed(await anext(self._watch), self._coding)
+
+    async def close(self) -> None:
+        """Ends the watch and its loop. So does closing the client."""
+        await self._watch.close()
+
+    async def __aenter__(self) -> AsyncTypedWatch[K, V]:
+        return self
+
+    async def __aexit__(self, *error: object) -> None:
+        await self.close()

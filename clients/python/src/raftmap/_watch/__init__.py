@@ -1,0 +1,1 @@
+"""Watches and mirrors of bytes."""

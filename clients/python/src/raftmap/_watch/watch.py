@@ -1,0 +1,146 @@
+"""Watches: the entries of some keys, then every change to them."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import suppress
+from types import TracebackType
+from typing import TypeVar
+
+from .._arguments import check_integer, check_seconds
+from .._core.core import Core
+from .._errors import ClientClosed
+from .._network.exchange import Interrupted
+from .._network.home import Home
+from .._network.poll import Poll
+from .._protocol.calls import Call, Message
+from .._protocol.messages import encode
+from .._runtime.blocking import run
+from .._runtime.clock import uptime
+from .._types import Changes
+from .resume import Resume
+
+W = TypeVar("W", bound="Watch")
+A = TypeVar("A", bound="AsyncWatch")
+
+#: Seconds that a server waits for a change before it says that there is none. One that says nothing is left two seconds
+#: later (`attempt_timeout`).
+WAIT = 3.0
+
+
+class Watching:
+    """What both kinds of watches share. No server knows of it between two calls of `_next`."""
+
+    def __init__(self, core: Callable[[], Core], request: Message, after: int, timeout: float | None = None) -> None:
+        # `core` returns the current one, or raises `ClientClosed`.
+        check_integer("after", after)
+        check_seconds("timeout", timeout)
+        self._core, self._request, self._timeout = core, request, timeout
+        self._resume, self._poll = Resume(after), Poll()
+        self._confirmed = uptime()
+        #: The cluster in which the position is valid. A test's fixture can redirect the client.
+        self._home: Home | None = None
+
+    @property
+    def revision(self) -> int:
+        """Nothing is missing up to this revision. It also rises while nothing changes."""
+        return self._resume.revision
+
+    @property
+    def time_ms(self) -> int:
+        """The cluster's time, as in `Changes.time_ms`. It also rises while nothing changes."""
+        return self._resume.time_ms
+
+    @property
+    def age(self) -> float:
+        """Seconds since a server has confirmed that nothing is missing up to `revision`."""
+        return uptime() - self._confirmed
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether the watch or its client is closed."""
+        if not self._poll.has_ended:
+            try:
+                self._core()
+            except ClientClosed:
+                return True
+        return self._poll.has_ended
+
+    def _end(self) -> None:
+        self._poll.end()
+
+    def _start_over(self) -> None:
+        """Begins with the entries again, and forgets the request that is in progress."""
+        self._resume.start_over()
+        if not self._poll.has_ended:
+            self._poll = Poll()
+
+    async def _next(self) -> Changes | None:
+        """The next changes; `None` once the watch or the client is closed."""
+        while changes := await self._next_page(WAIT):
+            if changes.changes or changes.reset:
+                break
+        return changes
+
+    async def _next_page(self, wait: float) -> Changes | None:
+        """The same, but it also returns a server's confirmation that nothing has changed for `wait` seconds."""
+        while not self._poll.has_ended:
+            try:
+                core = self._core()
+            except ClientClosed:
+                break
+            if self._home not in (None, core.home):
+                self._resume.start_over()
+            self._home = core.home
+            request = {**self._request, **self._resume.place(), "waitMs": int(wait * 1000)}
+            call = Call("Map/WatchPage", encode(request), self._resume.take, any_server=True)
+            with suppress(Interrupted):
+                if changes := await core.poll(call, self._poll, wait, self._timeout):
+                    self._confirmed = uptime()
+                    return changes
+        return None
+
+
+class Watch(Watching, Iterator[Changes]):
+    """Iterates over batches of `Changes`, and waits for the next one without a time limit.
+
+    After an error, and in a forked process, the next iteration continues without missing a change. `with` closes it.
+    """
+
+    def __next__(self) -> Changes:
+        if changes := run(self._next()):
+            return changes
+        raise StopIteration
+
+    def close(self) -> None:
+        """Ends the watch and its loop, also from another thread. So does closing the client."""
+        self._end()
+
+    def __enter__(self: W) -> W:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        self.close()
+
+
+class AsyncWatch(Watching, AsyncIterator[Changes]):
+    """Like `Watch`, for `async for` and `async with`. Await `close`."""
+
+    async def __anext__(self) -> Changes:
+        if changes := await self._next():
+            return changes
+        raise StopAsyncIteration
+
+    async def close(self) -> None:
+        """Ends the watch and its loop. So does closing the client."""
+        self._end()
+
+    async def __aenter__(self: A) -> A:
+        return self
+
+    async def __aexit__(
+        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        await self.close()
