@@ -4,9 +4,6 @@ griffe reads the source without running it, so it sees the same docstrings as an
 because griffe's Markdown renderer omits overloads and prints internal constructors and base classes.
 """
 
-from __future__ import annotations
-
-import re
 import sys
 from collections.abc import Iterator
 from pathlib import Path
@@ -93,8 +90,7 @@ def signature(function: griffe.Function, name: str, owner: str) -> str:
     if positional := sum(each.kind is kinds.positional_only for each in parameters):
         parts.insert(positional, "/")
     result = "" if function.name == "__init__" else f" -> {function.returns}"
-    # The type variable of `self` or `cls` stands for the class.
-    if owner and re.fullmatch(r"[A-Z]|type\[[A-Z]\]", str(function.parameters[0].annotation)):
+    if str(function.returns) == "Self":
         result = f" -> {owner}"
     if any(str(decorator.value) == "contextmanager" for decorator in function.decorators):
         result = result.replace("Iterator", "ContextManager")

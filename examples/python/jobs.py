@@ -3,8 +3,6 @@
 Jobs are keys with a common prefix, in order of their numbers. See README.md for how to run it.
 """
 
-from __future__ import annotations
-
 import argparse
 import random
 import threading

@@ -65,7 +65,9 @@ class Orders:
 
     def verify(self) -> bool:
         """Whether every acknowledged order is there, once."""
-        entries = {entry.key_text: entry.value_text for entry in self._client.scan(self.prefix, timeout=RETRY_SECONDS_MAX)}
+        entries = {
+            entry.key_text: entry.value_text for entry in self._client.scan(self.prefix, timeout=RETRY_SECONDS_MAX)
+        }
         counters = f"{self.prefix}taken-by/"
         counted = sum(int(value) for key, value in entries.items() if key.startswith(counters))
         found = sum(entries.get(key) == value for key, value in self.acknowledged.items())

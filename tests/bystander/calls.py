@@ -5,14 +5,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Iterator
 from dataclasses import dataclass, field
 from random import Random
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from .clock import Clock
 from .connections import Connections
 from .users import KNOWN_LEASE, User, secrets_from
 from .wire import Outcome, Reply, Wire
-
-R = TypeVar("R")
 
 _log = logging.getLogger(__name__)
 
@@ -70,7 +68,7 @@ class Actor:
 
 
 @dataclass
-class Call(ABC, Generic[R]):
+class Call[R](ABC):
     port: str
     name: str
     #: Another encoding than the usual one, or another way to send the call.

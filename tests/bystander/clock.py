@@ -5,9 +5,6 @@ import os
 import time
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
-
-T = TypeVar("T")
 
 #: The longest wait by this clock that is no finding.
 WAIT_MAX_S = 1.0
@@ -49,7 +46,7 @@ class Clock:
         while (left := end - self.now()) > 0:
             await asyncio.sleep(max(left, 0.005))
 
-    async def promptly(self, what: str, work: Awaitable[T], complain: Callable[[str], None], own_s: float = 0) -> T:
+    async def promptly[T](self, what: str, work: Awaitable[T], complain: Callable[[str], None], own_s: float = 0) -> T:
         """`own_s` is how long the work may wait by design."""
         began = self.now()
         result = await asyncio.wait_for(work, PATIENCE_S)

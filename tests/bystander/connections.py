@@ -1,7 +1,7 @@
 """The connections of one user to one server."""
 
 import time
-from typing import Any, TypeVar
+from typing import Any
 
 from .cluster import Server
 from .grpc import GrpcWire
@@ -10,8 +10,6 @@ from .resp import Command, RespWire
 from .tables import methods
 from .users import User
 from .wire import Outcome, Reply, Wire, connect
-
-W = TypeVar("W", bound=Wire[Any])
 
 #: An idle connection answers no pings of HTTP/2, so the server closes it after 40 s.
 _IDLE_S = 10.0
@@ -41,7 +39,7 @@ class Connections:
     def port(self, name: str) -> int:
         return {"own": self.server.own, "etcd": self.server.etcd}[name]
 
-    def keep(self, wire: W) -> W:
+    def keep[W: Wire[Any]](self, wire: W) -> W:
         """Closes it with the others."""
         self._all.append(wire)
         return wire

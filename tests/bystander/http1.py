@@ -5,13 +5,10 @@ from abc import abstractmethod
 from collections import deque
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from .messages import Fields, Rpc, envelope, take_envelopes
 from .tables import gateway_paths
 from .wire import Outcome, Reply, Streams, Wire, halves
-
-R = TypeVar("R")
 
 _OUTCOMES = {400: Outcome.MALFORMED, 501: Outcome.UNKNOWN_CALL}
 _OUTCOMES_IN_STREAMS = {"invalid_argument": Outcome.MALFORMED, "unimplemented": Outcome.UNKNOWN_CALL}
@@ -29,7 +26,7 @@ def _outcome(status: int) -> Outcome:
     return Outcome.OK if status < 400 else _OUTCOMES.get(status, Outcome.REFUSED)
 
 
-class _HttpWire(Wire[R]):
+class _HttpWire[R](Wire[R]):
     def __init__(self, streams: Streams, token: str) -> None:
         super().__init__(streams)
         self._token = token

@@ -5,14 +5,12 @@ import itertools
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from .calls import Actor, Call
 from .clock import HOLD_S
 from .rpc_calls import HOLD
 from .wire import Reply, Wire
-
-R = TypeVar("R")
 
 #: How long to wait for a stream that may have nothing to send.
 _SILENCE_S = 0.3
@@ -44,7 +42,7 @@ class Manner:
     at_once: int
 
 
-async def read_replies(call: Call[R], actor: Actor, wire: Wire[R], follows_up: bool = True) -> list[Reply]:
+async def read_replies[R](call: Call[R], actor: Actor, wire: Wire[R], follows_up: bool = True) -> list[Reply]:
     replies = []
 
     async def read() -> None:
@@ -60,7 +58,7 @@ async def read_replies(call: Call[R], actor: Actor, wire: Wire[R], follows_up: b
     return replies
 
 
-async def exchange(call: Call[R], actor: Actor, requests: Sequence[R]) -> list[Reply]:
+async def exchange[R](call: Call[R], actor: Actor, requests: Sequence[R]) -> list[Reply]:
     """Sends all requests at once."""
 
     async def on_one_connection(group: Sequence[R]) -> list[Reply]:
@@ -75,7 +73,7 @@ async def exchange(call: Call[R], actor: Actor, requests: Sequence[R]) -> list[R
     return [reply for replies in await asyncio.gather(*map(on_one_connection, groups)) for reply in replies]
 
 
-def burst(call: Call[R], actor: Actor, size: int) -> list[R]:
+def burst[R](call: Call[R], actor: Actor, size: int) -> list[R]:
     requests = []
     for serial in range(size):
         actor.serial = serial
@@ -83,19 +81,19 @@ def burst(call: Call[R], actor: Actor, size: int) -> list[R]:
     return requests
 
 
-async def _once(call: Call[R], actor: Actor) -> None:
+async def _once[R](call: Call[R], actor: Actor) -> None:
     await call.prepare(actor)
     for reply in await exchange(call, actor, [call.request(actor)]):
         actor.check_recipe(reply)
 
 
-async def _quickly(call: Call[R], actor: Actor) -> None:
+async def _quickly[R](call: Call[R], actor: Actor) -> None:
     await call.prepare(actor)
     # More than any list that the server keeps of its clients' words.
     await exchange(call, actor, burst(call, actor, 300 if actor.is_long else 8))
 
 
-async def _dribbled(call: Call[R], actor: Actor) -> None:
+async def _dribbled[R](call: Call[R], actor: Actor) -> None:
     await _prepare_at_some_time(call, actor)
     wire = await call.open(actor.own)
     data = b"".join(wire.encode([call.request(actor)]))
@@ -107,7 +105,7 @@ async def _dribbled(call: Call[R], actor: Actor) -> None:
     await read_replies(call, actor, wire)
 
 
-async def leave_unread(call: Call[R], actor: Actor, requests: Sequence[R]) -> None:
+async def leave_unread[R](call: Call[R], actor: Actor, requests: Sequence[R]) -> None:
     wire = await call.open(actor.own)
     wire.stop_reading()
     wire.send(*wire.encode(requests))
@@ -116,25 +114,25 @@ async def leave_unread(call: Call[R], actor: Actor, requests: Sequence[R]) -> No
     await read_replies(call, actor, wire)
 
 
-async def _unread(call: Call[R], actor: Actor) -> None:
+async def _unread[R](call: Call[R], actor: Actor) -> None:
     await _prepare_at_some_time(call, actor)
     await leave_unread(call, actor, [call.request(actor)])
 
 
-async def _prepare_at_some_time(call: Call[R], actor: Actor) -> None:
+async def _prepare_at_some_time[R](call: Call[R], actor: Actor) -> None:
     """Hundreds of slow trials run at once. They would be a flood if they began together."""
     await asyncio.sleep(actor.random.uniform(0, 2))
     await call.prepare(actor)
 
 
-async def _with_odd_texts(call: Call[R], actor: Actor) -> None:
+async def _with_odd_texts[R](call: Call[R], actor: Actor) -> None:
     await call.prepare(actor)
     texts = [*_ODD_TEXTS, b"M" * 2_000_000] if actor.is_long else _ODD_TEXTS
     if requests := [request for text in texts for request in call.with_text(actor, text)]:
         await exchange(call, actor, requests)
 
 
-async def _give_up(call: Call[R], actor: Actor, wire: Wire[R], request: R, how: str, *last_parts: bytes) -> None:
+async def _give_up[R](call: Call[R], actor: Actor, wire: Wire[R], request: R, how: str, *last_parts: bytes) -> None:
     if how == "cancelled":
         wire.cancel(*last_parts)
         await call.after_cancel(actor, request)
@@ -146,7 +144,7 @@ async def _give_up(call: Call[R], actor: Actor, wire: Wire[R], request: R, how: 
         wire.reset()
 
 
-async def _at_each_step(call: Call[R], actor: Actor, how: str) -> None:
+async def _at_each_step[R](call: Call[R], actor: Actor, how: str) -> None:
     """Gives the call up after each part of its request, while it runs, and after its reply."""
 
     async def begin() -> tuple[Wire[R], R, list[bytes]]:
@@ -181,11 +179,11 @@ async def _at_each_step(call: Call[R], actor: Actor, how: str) -> None:
     await expect_nothing_left("after its reply")
 
 
-async def _cancelled(call: Call[R], actor: Actor) -> None:
+async def _cancelled[R](call: Call[R], actor: Actor) -> None:
     await _at_each_step(call, actor, "cancelled")
 
 
-async def _killed(call: Call[R], actor: Actor) -> None:
+async def _killed[R](call: Call[R], actor: Actor) -> None:
     for how in actor.random.sample(["closed", "reset"], 2 if actor.is_long else 1):
         await _at_each_step(call, actor, how)
 

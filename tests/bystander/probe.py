@@ -4,13 +4,11 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Awaitable, Callable
 from random import Random
-from typing import Any, TypeVar
+from typing import Any
 
 from .clock import Clock
 from .connections import Connections
 from .resp import Command
-
-T = TypeVar("T")
 
 
 class Difference(Exception):
@@ -42,7 +40,7 @@ class Probe(ABC):
     @abstractmethod
     async def round(self) -> None: ...
 
-    async def promptly(self, what: str, work: Awaitable[T]) -> T:
+    async def promptly[T](self, what: str, work: Awaitable[T]) -> T:
         return await self.clock.promptly(what, work, self.complain)
 
     async def redis(self, *commands: Command) -> list[Any]:

@@ -8,9 +8,8 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from enum import Enum, auto
-from typing import Any, Generic, TypeVar
+from typing import Any
 
-R = TypeVar("R")
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
@@ -37,7 +36,7 @@ def halves(data: bytes) -> list[bytes]:
     return [data[: len(data) // 2], data[len(data) // 2 :]] if data else []
 
 
-class Wire(ABC, Generic[R]):
+class Wire[R](ABC):
     def __init__(self, streams: Streams) -> None:
         self._reader, self._writer = streams
 

@@ -4,8 +4,6 @@ pytest loads it in every run, so it stands outside the package `raftmap`, and im
 it. An earlier import would take time, and would load `ssl` before a `conftest.py` can patch it for gevent.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from typing import TYPE_CHECKING

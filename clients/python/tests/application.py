@@ -1,7 +1,5 @@
 """A small shop, for `test_hosts.py`. Like most applications, it creates its clients at import."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable

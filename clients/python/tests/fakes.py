@@ -1,7 +1,5 @@
 """Servers in memory, and a clock that only moves while the client waits."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import json
@@ -36,8 +34,8 @@ WORK = "work"
 #: The last message of a stream that succeeds.
 END = b"\x02\0\0\0\x02{}"
 
-Response = Mapping[str, Any] | str
-Respond = Callable[[Mapping[str, Any]], Response]
+type Response = Mapping[str, Any] | str
+type Respond = Callable[[Mapping[str, Any]], Response]
 
 
 def failure(code: str, *, applied: bool | None = False, retry_after_ms: int = 0, field: str = "") -> Response:

@@ -1,7 +1,5 @@
 """A server on a port of this machine that responds as a test says, and counts its connections."""
 
-from __future__ import annotations
-
 import socket
 import threading
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Real servers, for the tests."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import os

@@ -1,7 +1,5 @@
 """Slow loops over a map, for `test_loops.py`. The argument is the address of a server."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 import time

@@ -1,7 +1,5 @@
 """Calls of `AsyncClient` that wait for admission."""
 
-from __future__ import annotations
-
 import asyncio
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """The calls on bytes refuse an argument of the wrong type."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import timedelta
 from decimal import Decimal

@@ -1,7 +1,5 @@
 """Calls of one iteration of the event loop share a message, and nothing else."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import signal

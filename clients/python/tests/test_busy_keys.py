@@ -1,7 +1,5 @@
 """The updates of one key share their reads and commits."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

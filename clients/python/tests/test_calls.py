@@ -1,7 +1,5 @@
 """What each call does, with both clients."""
 
-from __future__ import annotations
-
 import inspect
 from datetime import timedelta
 from typing import Any

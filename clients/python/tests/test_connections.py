@@ -1,7 +1,5 @@
 """What many calls, watches and clients take of a server, which serves a limited number of connections."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading

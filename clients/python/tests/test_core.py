@@ -1,7 +1,5 @@
 """What the client decides, against servers in memory. No time passes here."""
 
-from __future__ import annotations
-
 import math
 from binascii import a2b_base64
 from collections.abc import Callable, Iterator

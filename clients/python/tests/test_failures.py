@@ -1,7 +1,5 @@
 """What servers, networks and forked processes do to a client. Each test has its own servers."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import os
@@ -22,7 +20,7 @@ from servers import PATIENCE, Servers, free_ports, until
 
 from raftmap import AsyncClient, Client
 
-Start = Callable[..., Servers]
+type Start = Callable[..., Servers]
 
 
 def test_a_stopped_leader_is_replaced(start: Start, kind: Any) -> None:

@@ -1,7 +1,5 @@
 """The rules for the functions of updates and transactions: calls beside `tx`, the timeout, and locks."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import time

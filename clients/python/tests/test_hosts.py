@@ -1,7 +1,5 @@
 """A small application works under gunicorn and uvicorn, and through nginx."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import signal
@@ -21,7 +19,7 @@ from servers import PATIENCE, Servers, free_ports, until
 from raftmap import Client
 
 ORDERS = 20
-Serve = Callable[..., None]
+type Serve = Callable[..., None]
 
 
 @pytest.fixture

@@ -1,7 +1,5 @@
 """The parts of HTTP/2 that raftmap's servers seldom use, but proxies may."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock, call
 

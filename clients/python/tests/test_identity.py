@@ -1,7 +1,5 @@
 """A client stays with its cluster."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

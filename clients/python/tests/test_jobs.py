@@ -1,7 +1,5 @@
 """The queue of the examples."""
 
-from __future__ import annotations
-
 import runpy
 from pathlib import Path
 from unittest.mock import patch

@@ -1,5 +1,6 @@
 """Which values a typed map accepts, and how it stores them."""
 
+# Programs use it, and it hides `NotRequired` from a `TypedDict`.
 from __future__ import annotations
 
 import math

@@ -1,7 +1,5 @@
 """Calls wait for each other only if one writes a key that the other reads."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable

@@ -1,7 +1,5 @@
 """Python and JavaScript read each other's typed maps."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 from pathlib import Path

@@ -1,6 +1,7 @@
 """The package's imports point one way, and its folders are invisible to users."""
 
 import ast
+import inspect
 import pickle
 from collections import defaultdict
 from collections.abc import Iterator
@@ -43,3 +44,12 @@ def test_errors_and_entries_that_0_5_has_pickled_still_load() -> None:
     error = pickle.loads(b"craftmap._errors\nNotApplied\n(Vwhy\ntR(dVcode\nVDEADLINE\nsb.")
     assert (type(error), str(error)) == (raftmap.NotApplied, "why (DEADLINE)")
     assert pickle.loads(b"craftmap._types\nEntry\n.") is raftmap.Entry
+
+
+@pytest.mark.parametrize("name", raftmap.__all__)
+def test_annotations_can_be_evaluated(name: str) -> None:
+    """`inspect.signature` does so, and with it many libraries for mocks and for dependency injection."""
+    public = getattr(raftmap, name)
+    methods = [method for _, method in inspect.getmembers(public, inspect.isfunction)]
+    for function in [public] if inspect.isfunction(public) else methods:
+        assert not any(isinstance(each, str) for each in function.__annotations__.values()), function

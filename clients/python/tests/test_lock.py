@@ -1,7 +1,5 @@
 """Waiting transactions, locks and elections, at real servers."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import multiprocessing
@@ -20,7 +18,7 @@ from servers import PATIENCE, Servers, until
 from raftmap import AsyncClient, Client, NotApplied, NotFree, absent, get, has_value, present, put
 from raftmap._core import core
 
-Start = Callable[..., Servers]
+type Start = Callable[..., Servers]
 
 
 def test_waiting_transactions_are_woken_at_once(client: Any, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,7 +1,5 @@
 """Host names, with name servers that are slow or gone."""
 
-from __future__ import annotations
-
 import asyncio
 import queue
 import socket

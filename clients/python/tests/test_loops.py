@@ -1,7 +1,5 @@
 """Loops run at their reader's pace."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import subprocess

@@ -1,7 +1,5 @@
 """Clients for other maps of the same cluster."""
 
-from __future__ import annotations
-
 import asyncio
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Mirrors, at real servers and at one that leaves."""
 
-from __future__ import annotations
-
 import asyncio
 import multiprocessing
 import time

@@ -1,7 +1,5 @@
 """The package, as users install it: outside the repository, and with only what it depends on."""
 
-from __future__ import annotations
-
 import os
 import re
 import shutil

@@ -1,7 +1,5 @@
 """The programs of the latest release's manual keep working, with today's server and with that release's."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """A pop or a range delete is whole, or removes nothing."""
 
-from __future__ import annotations
-
 import itertools
 import json
 import threading

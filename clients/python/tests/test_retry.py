@@ -1,7 +1,5 @@
 """Which failure is retried where: the table that all clients share."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

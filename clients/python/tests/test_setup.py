@@ -1,7 +1,5 @@
 """How a client reaches its servers, and what it says if it cannot."""
 
-from __future__ import annotations
-
 import copy
 import json
 import pickle
@@ -31,6 +29,8 @@ def test_certificates_are_a_folder_and_a_name_or_files_or_pem(servers: Servers) 
     assert works(Client(endpoints, **{name: str(path) for name, path in files.items()}))
     assert works(Client(endpoints, **{name: path.read_bytes() for name, path in files.items()}))
     assert works(Client(endpoints, **{name: path.read_text() for name, path in files.items()}))
+    for encoding in ("utf-8-sig", "utf-16"):
+        assert works(Client(endpoints, **{name: path.read_text().encode(encoding) for name, path in files.items()}))
 
 
 def test_the_variables_are_those_of_the_command_line(servers: Servers, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,7 +1,5 @@
 """Servers that work, but need longer for a write than an attempt usually has."""
 
-from __future__ import annotations
-
 import math
 
 import pytest

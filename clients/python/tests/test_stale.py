@@ -1,7 +1,5 @@
 """A stale map reads one server's copy, but never one that lacks the client's own writes."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 from collections.abc import Callable, Iterator

@@ -3,8 +3,6 @@
 The test of the book runs the start page with its Rust program.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

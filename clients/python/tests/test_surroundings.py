@@ -1,7 +1,5 @@
 """Frozen time, read-only disks, cancellation, and files that are renewed."""
 
-from __future__ import annotations
-
 import asyncio
 import datetime as dt
 import json

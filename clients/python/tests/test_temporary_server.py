@@ -1,7 +1,5 @@
 """Temporary servers and the pytest plugin, as the tests of applications use them."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import re
@@ -28,7 +26,7 @@ from raftmap._testing import server_process
 from raftmap.testing import TemporaryServer
 
 PAGE = Path(__file__).parents[3] / "docs/test-servers.md"
-Mock = Callable[[str], Path]
+type Mock = Callable[[str], Path]
 
 
 class Traces:

@@ -1,7 +1,5 @@
 """Ranges and additions in `client.transact`."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random

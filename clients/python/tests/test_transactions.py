@@ -1,7 +1,5 @@
 """`client.transact(function)`."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

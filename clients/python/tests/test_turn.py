@@ -1,7 +1,5 @@
 """A call takes a turn after two conflicts, and leaves none behind."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Awaitable
 from typing import Any

@@ -1,7 +1,5 @@
 """What each call of a typed map does."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import json

@@ -1,7 +1,5 @@
 """Updates under contention, and while servers fail."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import threading

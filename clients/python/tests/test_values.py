@@ -1,7 +1,5 @@
 """Everyday values, and the fields that a type does not know."""
 
-from __future__ import annotations
-
 import datetime as dt
 import enum
 import json

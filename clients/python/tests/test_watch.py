@@ -1,7 +1,5 @@
 """Watches, at real servers."""
 
-from __future__ import annotations
-
 import multiprocessing
 import signal
 import threading
@@ -15,7 +13,7 @@ from servers import PATIENCE, Servers, until
 
 from raftmap import Client, Entry, NotApplied, extend
 
-Start = Callable[..., Servers]
+type Start = Callable[..., Servers]
 
 
 def told(changes: Any) -> tuple[bool, list[tuple[str, str, str | None]]]:

@@ -1,7 +1,5 @@
 """What differs on Windows, as seen under Wine, is imitated here."""
 
-from __future__ import annotations
-
 import select
 import socket
 import sys

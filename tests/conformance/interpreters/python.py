@@ -1,7 +1,5 @@
 """Runs programs with the Python client: python.py threads|asyncio ENDPOINT. `session.py` has the protocol."""
 
-from __future__ import annotations
-
 import asyncio
 import inspect
 import json

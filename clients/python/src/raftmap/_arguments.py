@@ -1,7 +1,5 @@
 """Refuses arguments of the wrong type, before anything is sent."""
 
-from __future__ import annotations
-
 from numbers import Integral
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The client for `asyncio`."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import weakref
@@ -9,10 +7,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from copy import copy
 from datetime import timedelta
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeForm, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Self, TypeForm, overload
 
 from ._arguments import MISSING, check_flag, check_leader_value, check_map_name
-from ._coding.coding import Codec, Coding, K, V
+from ._coding.coding import Codec, Coding
+from ._coding.keys import Key
 from ._coding.pydantic import Adapter
 from ._core.base_client import BaseClient
 from ._core.core import Core
@@ -33,9 +32,6 @@ from ._types import Cleared, Committed, Condition, Entry, Members, Operation, Wr
 from ._watch.mirror import AsyncMirror
 from ._watch.watch import AsyncWatch
 
-T = TypeVar("T")
-C = TypeVar("C", bound="AsyncClient")
-
 
 class AsyncClient(BaseClient):
     """The client for `asyncio`. It has the arguments and methods of `Client`, and returns the `Async` classes.
@@ -55,7 +51,7 @@ class AsyncClient(BaseClient):
         self._watches: weakref.WeakSet[AsyncWatch] = weakref.WeakSet()
         renew_in_children(self)
 
-    def map(self: C, name: str) -> C:
+    def map(self, name: str) -> Self:
         """Returns a client for another map of the same cluster. The default map has the name `""`.
 
         It has the settings of this client and shares its connections. Closing it ends only its own watches.
@@ -69,11 +65,13 @@ class AsyncClient(BaseClient):
     if TYPE_CHECKING:
         # Older type checkers know only the first form, which excludes unions.
         @overload
-        def typed(self, name: str, keys: type[K], values: type[V] | Codec[V] | Adapter[V]) -> AsyncTypedMap[K, V]: ...
+        def typed[K: Key, V](
+            self, name: str, keys: type[K], values: type[V] | Codec[V] | Adapter[V]
+        ) -> AsyncTypedMap[K, V]: ...
         @overload
-        def typed(self, name: str, keys: type[K], values: TypeForm[V]) -> AsyncTypedMap[K, V]: ...
+        def typed[K: Key, V](self, name: str, keys: type[K], values: TypeForm[V]) -> AsyncTypedMap[K, V]: ...
 
-    def typed(self, name: str, keys: type[K], values: object) -> AsyncTypedMap[K, Any]:
+    def typed[K: Key](self, name: str, keys: type[K], values: object) -> AsyncTypedMap[K, Any]:
         """Returns the map `name` with typed keys and values. The default map has the name `""`.
 
         ```python
@@ -167,7 +165,7 @@ class AsyncClient(BaseClient):
         return await self._call("update", calls.compare_and_swap(key, revision, value, ttl), timeout)
 
     @overload
-    async def transact(
+    async def transact[T](
         self, function: Callable[[AsyncTransaction], Awaitable[T]], /, *, timeout: float | None = None
     ) -> T: ...
     @overload
@@ -298,7 +296,7 @@ class AsyncClient(BaseClient):
                 for core in self._cores.values():
                     core.close()
 
-    async def __aenter__(self: C) -> C:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(
@@ -306,7 +304,7 @@ class AsyncClient(BaseClient):
     ) -> None:
         await self.close()
 
-    def _call(self, instead: str, call: Call[T], timeout: float | None) -> Awaitable[T]:
+    def _call[T](self, instead: str, call: Call[T], timeout: float | None) -> Awaitable[T]:
         check_not_escaping(self._open_core, instead)
         return self._open_core().call(call, timeout)
 

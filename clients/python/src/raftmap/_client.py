@@ -1,17 +1,16 @@
 """The client for threads."""
 
-from __future__ import annotations
-
 import math
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from datetime import timedelta
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeForm, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Self, TypeForm, overload
 
 from ._arguments import MISSING, check_flag, check_leader_value, check_map_name
-from ._coding.coding import Codec, Coding, K, V
+from ._coding.coding import Codec, Coding
+from ._coding.keys import Key
 from ._coding.pydantic import Adapter
 from ._core.base_client import BaseClient
 from ._core.core import Core
@@ -31,9 +30,6 @@ from ._typed.transaction import Transaction
 from ._types import Cleared, Committed, Condition, Entry, Members, Operation, Written
 from ._watch.mirror import Mirror
 from ._watch.watch import Watch
-
-T = TypeVar("T")
-C = TypeVar("C", bound="Client")
 
 
 class Client(BaseClient):
@@ -59,7 +55,7 @@ class Client(BaseClient):
         self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
         renew_in_children(self)
 
-    def map(self: C, name: str) -> C:
+    def map(self, name: str) -> Self:
         """Returns a client for another map of the same cluster. The default map has the name `""`.
 
         It has the settings of this client and shares its connections. Closing it ends only its own watches.
@@ -73,11 +69,13 @@ class Client(BaseClient):
     if TYPE_CHECKING:
         # Older type checkers know only the first form, which excludes unions.
         @overload
-        def typed(self, name: str, keys: type[K], values: type[V] | Codec[V] | Adapter[V]) -> TypedMap[K, V]: ...
+        def typed[K: Key, V](
+            self, name: str, keys: type[K], values: type[V] | Codec[V] | Adapter[V]
+        ) -> TypedMap[K, V]: ...
         @overload
-        def typed(self, name: str, keys: type[K], values: TypeForm[V]) -> TypedMap[K, V]: ...
+        def typed[K: Key, V](self, name: str, keys: type[K], values: TypeForm[V]) -> TypedMap[K, V]: ...
 
-    def typed(self, name: str, keys: type[K], values: object) -> TypedMap[K, Any]:
+    def typed[K: Key](self, name: str, keys: type[K], values: object) -> TypedMap[K, Any]:
         """Returns the map `name` with typed keys and values. The default map has the name `""`.
 
         ```python
@@ -194,7 +192,7 @@ class Client(BaseClient):
         return self._call("update", calls.compare_and_swap(key, revision, value, ttl), timeout)
 
     @overload
-    def transact(self, function: Callable[[Transaction], T], /, *, timeout: float | None = None) -> T: ...
+    def transact[T](self, function: Callable[[Transaction], T], /, *, timeout: float | None = None) -> T: ...
     @overload
     def transact(
         self,
@@ -334,7 +332,7 @@ class Client(BaseClient):
         if not self._owner:
             self._core.close()
 
-    def __enter__(self: C) -> C:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(
@@ -348,7 +346,7 @@ class Client(BaseClient):
             raise ClientClosed
         return owner._core.of_map(self._map) if self._map else owner._core
 
-    def _call(self, instead: str, call: Call[T], timeout: float | None) -> T:
+    def _call[T](self, instead: str, call: Call[T], timeout: float | None) -> T:
         check_not_escaping(self._open_core, instead)
         return run(self._open_core().call(call, timeout))
 

@@ -1,7 +1,5 @@
 """What calls take and return."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import dataclass, field
 from datetime import timedelta

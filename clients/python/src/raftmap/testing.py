@@ -8,10 +8,8 @@
 With pytest, name the fixture `raftmap_client` or `raftmap_server` instead.
 """
 
-from __future__ import annotations
-
 import os
-from typing import TypeVar
+from typing import Self
 
 from ._client import Client
 from ._core.base_client import endpoints_outside_tests
@@ -19,8 +17,6 @@ from ._network.isolation import Isolation
 from ._testing.server_process import ServerProcess
 
 __all__ = ["TemporaryServer"]
-
-S = TypeVar("S", bound="TemporaryServer")
 
 
 # Not `TestServer`: pytest would collect it in each module that imports it.
@@ -79,7 +75,7 @@ class TemporaryServer:
         finally:
             self._process.stop()
 
-    def __enter__(self: S) -> S:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *error: object) -> None:

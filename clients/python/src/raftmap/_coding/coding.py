@@ -1,8 +1,6 @@
 """How a typed map stores its keys and values. The clients of all languages share this form."""
 
-from __future__ import annotations
-
-from typing import Any, Generic, NamedTuple, Protocol, TypeVar, get_origin
+from typing import Any, NamedTuple, Protocol, get_origin
 
 from .._arguments import check_map_name
 from .._errors import DecodeError
@@ -10,17 +8,14 @@ from .._types import Entry
 from . import kept_fields
 from .forms import unaliased
 from .json import Json
-from .keys import K as K
-from .keys import Keys
+from .keys import Key, Keys
 from .pydantic import Pydantic, adapter_of_dataclass, is_adapter, is_model
-
-V = TypeVar("V")
 
 #: Values of these types cannot be changed in place.
 IMMUTABLE = frozenset({type(None), bool, int, float, str, bytes})
 
 
-class Codec(Protocol[V]):
+class Codec[V](Protocol):
     """Converts the values of a typed map to bytes and back. Both methods raise if they cannot."""
 
     def encode(self, value: V, /) -> bytes:
@@ -45,7 +40,7 @@ class Original(NamedTuple):
         return self.stored.lstrip()[:1] in (b"{", b"[") and self.encoded not in (b"[]", b"null")
 
 
-class Coding(Generic[K, V]):
+class Coding[K: Key, V]:
     """The types of one map."""
 
     def __init__(self, name: str, keys: Any, values: Any) -> None:

@@ -1,12 +1,10 @@
 """What the JSON codec is built from: a pair of conversions for each type."""
 
-from __future__ import annotations
-
 import operator
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeAliasType, get_args, get_origin
 
-Convert = Callable[[Any], Any]
+type Convert = Callable[[Any], Any]
 
 
 class Form(NamedTuple):

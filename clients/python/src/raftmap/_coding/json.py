@@ -1,7 +1,5 @@
 """The default codec of typed maps: JSON that is checked against a type, in both directions."""
 
-from __future__ import annotations
-
 import dataclasses
 import json
 from contextlib import suppress

@@ -4,14 +4,12 @@
 clients are tested with the cases in `tests/typed/kept-fields.json`.
 """
 
-from __future__ import annotations
-
 import json
 from collections import defaultdict, deque
 from collections.abc import Callable, Container
 from typing import Any
 
-Path = tuple[str, ...]
+type Path = tuple[str, ...]
 
 
 def _number(text: str) -> tuple[str]:

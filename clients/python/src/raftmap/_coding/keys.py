@@ -1,20 +1,18 @@
 """How a typed map stores its keys. The clients of all languages share this form: see `docs/format.md`."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable
 from datetime import date, datetime
-from typing import Any, Generic, NamedTuple, TypeAlias, TypeVar, get_args, get_origin
+from typing import Any, NamedTuple, get_args, get_origin
 from uuid import UUID
 
 from .._errors import DecodeError
 from .._protocol import calls
 from .forms import unaliased
 
-K = TypeVar("K", bound=str | bytes | int | UUID | date | tuple[Any, ...])
+type Key = str | bytes | int | UUID | date | tuple[Any, ...]
 #: What limits a range: a key, or the first parts of a tuple.
-Bound: TypeAlias = K | tuple[Any, ...] | None
+type Bound[K] = K | tuple[Any, ...] | None
 
 #: An integer key has 20 digits, and a negative one is stored as its complement, so that the order is kept.
 _INTEGER = re.compile(rb"-?[0-9]{20}")
@@ -66,7 +64,7 @@ _KINDS = (
 )
 
 
-class Keys(Generic[K]):
+class Keys[K: Key]:
     """The key type of one map."""
 
     def __init__(self, map: str, keys: Any) -> None:

@@ -1,21 +1,17 @@
 """Values that pydantic converts. Its models and adapters are recognized by their methods, so it is never imported."""
 
-from __future__ import annotations
-
 import json
 import sys
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from .forms import Form, Mismatch, expected
 from .round_trip import UNCONVERTED, difference
-
-V = TypeVar("V", covariant=True)
 
 #: What pydantic writes instead of a secret.
 _MASK = b'"**********"'
 
 
-class Adapter(Protocol[V]):
+class Adapter[V](Protocol):
     """A `pydantic.TypeAdapter`."""
 
     def validate_json(self, data: bytes, /) -> V: ...

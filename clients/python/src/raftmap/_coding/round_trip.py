@@ -1,7 +1,5 @@
 """Finds what a value has lost on its way through pydantic's JSON. Two dumps would not show it: both lose the same."""
 
-from __future__ import annotations
-
 import dataclasses
 from collections import deque
 from collections.abc import Mapping
@@ -10,7 +8,7 @@ from decimal import Decimal
 from typing import Any
 
 #: Instead of a validated value: the validators explain no difference.
-UNCONVERTED: Any = object()
+UNCONVERTED = sentinel("UNCONVERTED")
 
 _SEQUENCES = (list, tuple, deque)
 _SCALARS = frozenset({type(None), bool, int, float, str})

@@ -1,7 +1,5 @@
 """The forms of values without parts. Those that JSON lacks are written as pydantic, serde and JavaScript write them."""
 
-from __future__ import annotations
-
 import datetime as dt
 import math
 import re

@@ -1,14 +1,12 @@
 """How both clients are created: from arguments, or from the variables of the command line."""
 
-from __future__ import annotations
-
 import os
 import weakref
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from dataclasses import replace
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Self
 
 from .._arguments import check_flag, check_map_name, check_seconds
 from .._errors import ConfigurationError
@@ -18,8 +16,6 @@ from .._network.endpoints import Endpoint, parse, parse_all
 from .._network.security import Pem
 from .._network.settings import Settings
 from .core import Core
-
-C = TypeVar("C", bound="BaseClient")
 
 _TRUE, _FALSE = ("y", "yes", "t", "true", "on", "1"), ("n", "no", "f", "false", "off", "0")
 
@@ -118,8 +114,8 @@ class BaseClient:
 
     @classmethod
     def from_environment(
-        cls: type[C], *, timeout: float | None = None, attempt_timeout: float = 2.0, discover: bool = True
-    ) -> C:
+        cls, *, timeout: float | None = None, attempt_timeout: float = 2.0, discover: bool = True
+    ) -> Self:
         """Creates a client with the variables of the `raftmap` command.
 
         `RAFTMAP_ENDPOINTS` names the servers. The certificates are in the folder `RAFTMAP_CERTS`, under the name

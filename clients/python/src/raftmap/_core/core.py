@@ -3,15 +3,13 @@
 Both clients share this code. How it waits is up to its `Io`.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import random
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractContextManager
 from copy import copy
-from typing import Any, TypeVar
+from typing import Any
 
 from .._arguments import check_seconds
 from .._errors import ClientClosed, NotApplied
@@ -32,8 +30,6 @@ from .._runtime.io import Io
 from .._types import Committed
 from .key_queues import KeyQueues
 from .session import Session, Sessions, WaitingSessions
-
-T = TypeVar("T")
 
 #: How many calls run at once; others wait for admission. The timeout of a call begins when it is admitted.
 CALLS_MAX = 64
@@ -110,7 +106,7 @@ class Core:
         """Closes the sockets, which another process uses."""
         self._network.abandon()
 
-    async def call(self, call: Call[T], timeout: float | None) -> T:
+    async def call[T](self, call: Call[T], timeout: float | None) -> T:
         """The result of a call, after as many attempts as it takes."""
         if call.response is not None:
             return call.read(call.response)
@@ -120,7 +116,7 @@ class Core:
         finally:
             self._admission.leave()
 
-    async def read_anew(self, attempt: Callable[[], AbstractContextManager[Call[T]]], timeout: float | None) -> T:
+    async def read_anew[T](self, attempt: Callable[[], AbstractContextManager[Call[T]]], timeout: float | None) -> T:
         """The same for a read whose attempts differ. Each runs within the context that provides its call."""
         run = await self._begin(timeout, is_write=False)
         try:
@@ -133,13 +129,13 @@ class Core:
         finally:
             self._admission.leave()
 
-    async def call_at_once(self, call: Call[T], timeout: float | None = None) -> T:
+    async def call_at_once[T](self, call: Call[T], timeout: float | None = None) -> T:
         """The same for a call that cannot wait for admission: a lock would be lost meanwhile."""
         check_seconds("timeout", timeout)
         run = self._run(timeout, is_write=call.is_write)
         return await (self._write(call, run, self._sessions) if call.is_write else self._read(call, run))
 
-    async def call_apart(self, call: Call[T]) -> T:
+    async def call_apart[T](self, call: Call[T]) -> T:
         """The same for a write that other writes wait for, so it cannot share their session either."""
         with self._waiting_sessions.one() as sessions:
             return await self._write(call, self._run(None, is_write=True), sessions)
@@ -172,7 +168,7 @@ class Core:
                 await self._io.sleep(min(UNAWAITED_PAUSE, left))
         return await self.call(call, timeout)
 
-    async def poll(self, call: Call[T], poll: Poll, wait: float, timeout: float | None) -> T:
+    async def poll[T](self, call: Call[T], poll: Poll, wait: float, timeout: float | None) -> T:
         """The result of a read that waits at its server, after as many attempts as it takes.
 
         Raises:
@@ -204,7 +200,7 @@ class Core:
     async def count(self, start: bytes, end: bytes) -> int:
         return await self._stream(self._scans.count, {"start": base64(start), "end": base64(end)}, None)
 
-    async def _stream(
+    async def _stream[T](
         self,
         attempt: Callable[[bytes, Server, Run, float], Awaitable[T]],
         request: Mapping[str, Any],
@@ -244,7 +240,7 @@ class Core:
             return math.inf
         return self._settings.attempt_timeout * (run.time_factor - 1)
 
-    async def _read(self, call: Call[T], run: Run) -> T:
+    async def _read[T](self, call: Call[T], run: Run) -> T:
         """Attempts until a server responds, for what can be asked any number of times."""
         while True:
             try:
@@ -252,7 +248,7 @@ class Core:
             except Failed as failed:
                 await self._follow(failed, run)
 
-    async def _write(self, call: Call[T], run: Run, sessions: Sessions) -> T:
+    async def _write[T](self, call: Call[T], run: Run, sessions: Sessions) -> T:
         """Attempts in a session, so that the write is applied once."""
         while True:
             try:
@@ -306,7 +302,7 @@ class Core:
         finally:
             sessions.opening.leave()
 
-    async def _attempt(
+    async def _attempt[T](
         self,
         call: Call[T],
         request: bytes,
@@ -342,7 +338,7 @@ class Core:
         self._admission.responded()
         return result
 
-    async def _attempt_stream(
+    async def _attempt_stream[T](
         self,
         attempt: Callable[[bytes, Server, Run, float], Awaitable[T]],
         request: Mapping[str, Any],

@@ -1,19 +1,15 @@
 """The rules for the functions of updates and transactions."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Callable, Container, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from typing import Any, TypeVar
+from typing import Any
 
 from .._coding.coding import Coding
 from .._protocol.transaction_calls import Place
 from .core import Core
 from .key_queues import KeyQueues
-
-T = TypeVar("T")
 
 #: For the calls that `tx[map]` has no method for.
 _ADVICE = {
@@ -120,7 +116,7 @@ def check_function(function: object) -> None:
         raise TypeError(f"the second argument must be a function, not {type(function).__name__}")
 
 
-def check_result(
+def check_result[T](
     function: object, result: T, why: str = "it can run several times, and other updates wait for it"
 ) -> T:
     """Refuses the result of a function whose body has not run."""

@@ -4,8 +4,6 @@ Two calls collide on a key only if one writes it and the other reads it. A call 
 it. If A and B only read a key, C writes it and D reads it, then A and B run together, then C, and then D.
 """
 
-from __future__ import annotations
-
 import math
 import threading
 from collections import OrderedDict

@@ -1,10 +1,7 @@
 """Loops over a range of keys, which run at their reader's pace."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import AsyncIterator, Callable, Iterator
-from typing import TypeVar
 
 from .._network.pages import Pages
 from .._protocol import messages
@@ -15,8 +12,6 @@ from .._runtime.clock import now
 from .._types import Entry
 from .core import Core, pinned
 from .functions import check_not_escaping
-
-T = TypeVar("T")
 
 #: Seconds between two signs of progress. Proxies end a stream that is silent for a minute.
 REPORT_INTERVAL = 5.0
@@ -97,7 +92,7 @@ def _interrupted(failed: Failed) -> Exception:
     return error
 
 
-def iterate(loop: Loop | None, read: Callable[[Entry], T]) -> Iterator[T]:
+def iterate[T](loop: Loop | None, read: Callable[[Entry], T]) -> Iterator[T]:
     """Without a loop, there are no entries."""
     if not loop:
         return
@@ -111,7 +106,7 @@ def iterate(loop: Loop | None, read: Callable[[Entry], T]) -> Iterator[T]:
         loop.close()
 
 
-async def iterate_async(loop: Loop | None, read: Callable[[Entry], T]) -> AsyncIterator[T]:
+async def iterate_async[T](loop: Loop | None, read: Callable[[Entry], T]) -> AsyncIterator[T]:
     if not loop:
         return
     try:

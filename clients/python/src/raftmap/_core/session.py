@@ -1,7 +1,5 @@
 """A session, which makes it safe to send a write again (Raft dissertation, section 6.3)."""
 
-from __future__ import annotations
-
 import json
 import threading
 from collections.abc import Iterator

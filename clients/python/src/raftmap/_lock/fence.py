@@ -1,7 +1,5 @@
 """The lock under which a transaction commits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 
 from .._core.core import Core

@@ -1,7 +1,5 @@
 """For how long a lock is held, as far as its holder can know."""
 
-from __future__ import annotations
-
 import math
 
 from .._runtime.clock import NOTICED_WITHIN

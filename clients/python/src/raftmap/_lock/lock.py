@@ -1,14 +1,12 @@
 """Locks, for threads and for tasks."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import threading
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import timedelta
 from types import TracebackType
-from typing import Any, TypeVar, overload
+from typing import Any, Self, overload
 
 from .._arguments import check_seconds
 from .._core.base_client import BaseClient
@@ -20,10 +18,6 @@ from .._typed.transaction import AsyncTransaction, Transaction
 from .._types import Committed, Operation
 from .lease import Lease
 from .locking import Locking
-
-T = TypeVar("T")
-L = TypeVar("L", bound="Lock")
-A = TypeVar("A", bound="AsyncLock")
 
 
 class Lock(Locking):
@@ -47,7 +41,7 @@ class Lock(Locking):
         """The loss of the lock, as an event: `lost.wait()` waits for it."""
         return Lost(self._lease)
 
-    def acquire(self: L) -> L:
+    def acquire(self) -> Self:
         """Waits until the lock is free, and takes it.
 
         Raises:
@@ -58,7 +52,7 @@ class Lock(Locking):
         return self
 
     @overload
-    def transact(self, function: Callable[[Transaction], T], /, *, timeout: float | None = None) -> T: ...
+    def transact[T](self, function: Callable[[Transaction], T], /, *, timeout: float | None = None) -> T: ...
     @overload
     def transact(self, then: Iterable[Operation], *, timeout: float | None = None) -> Committed: ...
     def transact(self, then: Any, *, timeout: float | None = None) -> Any:
@@ -80,7 +74,7 @@ class Lock(Locking):
         """
         run(self._release(timeout))
 
-    def __enter__(self: L) -> L:
+    def __enter__(self) -> Self:
         return self.acquire()
 
     def __exit__(
@@ -106,7 +100,7 @@ class AsyncLock(Locking):
         """The loss of the lock, as an event: `await lost.wait()` waits for it."""
         return AsyncLost(self._lease)
 
-    async def acquire(self: A) -> A:
+    async def acquire(self) -> Self:
         """Waits until the lock is free, and takes it.
 
         Raises:
@@ -117,7 +111,7 @@ class AsyncLock(Locking):
         return self
 
     @overload
-    async def transact(
+    async def transact[T](
         self, function: Callable[[AsyncTransaction], Awaitable[T]], /, *, timeout: float | None = None
     ) -> T: ...
     @overload
@@ -141,7 +135,7 @@ class AsyncLock(Locking):
         """
         await self._release(timeout)
 
-    async def __aenter__(self: A) -> A:
+    async def __aenter__(self) -> Self:
         return await self.acquire()
 
     async def __aexit__(

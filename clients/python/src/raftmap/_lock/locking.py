@@ -4,8 +4,6 @@ A lock is a key that expires, and its token is the revision of the write that to
 programs without this client can take part.
 """
 
-from __future__ import annotations
-
 import math
 import secrets
 from collections.abc import Callable, Iterable

@@ -3,8 +3,6 @@
 Each batch is an HTTP request of its own, so credentials, flow control and idle connections work as for single calls.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 from typing import Any

@@ -1,7 +1,5 @@
 """The servers that a client knows, and which of them to ask. Pure: the time is an argument, that of `Io.uptime`."""
 
-from __future__ import annotations
-
 import logging
 import math
 import threading

@@ -1,7 +1,5 @@
 """A connection to a server: HTTP/2, over TLS or not. All calls, scans and watches to that server share it."""
 
-from __future__ import annotations
-
 import math
 import ssl
 import threading

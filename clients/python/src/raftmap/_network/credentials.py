@@ -1,7 +1,5 @@
 """What a client presents to its servers. Files are read again for each new connection, because issuers renew them."""
 
-from __future__ import annotations
-
 import logging
 import ssl
 from pathlib import Path
@@ -58,5 +56,5 @@ def _access(*sources: Source | None) -> Access:
     ca, certificate, key, token = sources
     return Access(
         security.tls_context(ca, certificate, key) if ca else None,
-        [("authorization", security.bearer(token.content))] if token else [],
+        [("authorization", security.bearer(token))] if token else [],
     )

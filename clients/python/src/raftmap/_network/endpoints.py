@@ -1,7 +1,5 @@
 """The addresses of servers, as people write them."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable
 from ipaddress import IPv6Address

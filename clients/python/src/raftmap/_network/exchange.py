@@ -1,7 +1,5 @@
 """A request and its response, on a connection that has many of them."""
 
-from __future__ import annotations
-
 import threading
 from collections import deque
 from collections.abc import Callable

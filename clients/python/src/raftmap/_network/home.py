@@ -3,8 +3,6 @@
 All three clients are tested with the cases in `crates/client/tests/affinity.json`.
 """
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Collection
 from enum import Enum

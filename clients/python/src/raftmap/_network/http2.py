@@ -4,8 +4,6 @@ The library `h2` takes several times as long for a request as the rest of a call
 HTTP/1.1 has no pings, and would need a connection for each thread.
 """
 
-from __future__ import annotations
-
 import struct
 from collections.abc import Iterable
 from typing import Protocol

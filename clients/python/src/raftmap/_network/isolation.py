@@ -4,8 +4,6 @@ Threads and forks share this module's state. Other workers, programs and interpr
 test starts stays isolated if it outlives the test.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import threading

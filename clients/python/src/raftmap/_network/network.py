@@ -1,7 +1,5 @@
 """Requests to single servers, and the connections for them."""
 
-from __future__ import annotations
-
 import math
 import os
 import re

@@ -1,7 +1,5 @@
 """A scan that runs at one server."""
 
-from __future__ import annotations
-
 from collections import deque
 
 from .._protocol import messages

@@ -1,7 +1,5 @@
 """Requests that wait for something at their server, and can be ended while they do."""
 
-from __future__ import annotations
-
 from .connection import Connection
 from .exchange import Exchange, Interrupted
 

@@ -1,7 +1,5 @@
 """One attempt at one server to open a scan or to count."""
 
-from __future__ import annotations
-
 import math
 
 from .._protocol import messages

@@ -1,8 +1,6 @@
 """Certificates, keys and tokens, as users give them and as connections need them."""
 
-from __future__ import annotations
-
-import codecs
+import json
 import os
 import re
 import ssl
@@ -18,10 +16,10 @@ from .._errors import ConfigurationError
 _CLOSE_ON_EXEC = 1
 
 #: PEM, or the path of a file that contains it.
-Pem = bytes | str | os.PathLike[str]
+type Pem = bytes | str | os.PathLike[str]
 
-_CERTIFICATE = re.compile(rb"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
-_KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----.+?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)
+_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----.+?-----END CERTIFICATE-----", re.DOTALL)
+_KEY = re.compile(r"-----BEGIN [A-Z ]*PRIVATE KEY-----.+?-----END [A-Z ]*PRIVATE KEY-----", re.DOTALL)
 
 
 class Source(NamedTuple):
@@ -40,6 +38,11 @@ class Source(NamedTuple):
         path = Path(given).expanduser().absolute()
         return Source(path.read_bytes(), path)
 
+    @property
+    def text(self) -> str:
+        """Editors and shells of Windows add a byte-order mark, or write UTF-16."""
+        return self.content.decode(json.detect_encoding(self.content), errors="replace")
+
     def again(self) -> Source:
         """A pipe can be read only once, and a program may delete a file after it has created its client."""
         return Source(self.path.read_bytes(), self.path) if self.path and self.path.is_file() else self
@@ -53,7 +56,7 @@ def tls_context(ca: Source, certificate: Source | None, key: Source | None) -> s
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     context.set_alpn_protocols(["h2"])
     try:
-        context.load_verify_locations(cadata=_sections(ca, _CERTIFICATE, "CA certificate").decode())
+        context.load_verify_locations(cadata=_sections(ca, _CERTIFICATE, "CA certificate"))
     except (ssl.SSLError, UnicodeError, TypeError) as error:
         raise ConfigurationError(f"the CA certificate is invalid: {error}") from error
     if certificate is not None and key is not None:
@@ -65,7 +68,7 @@ def tls_context(ca: Source, certificate: Source | None, key: Source | None) -> s
 
 def _load_identity(context: ssl.SSLContext, certificate: Source, key: Source) -> None:
     chain = _sections(certificate, _CERTIFICATE, "client certificate")
-    private = _sections(key, _KEY, "private key")
+    identity = (chain + _sections(key, _KEY, "private key")).encode()
 
     def password() -> str:
         raise ConfigurationError(
@@ -73,7 +76,7 @@ def _load_identity(context: ssl.SSLContext, certificate: Source, key: Source) ->
         )
 
     try:
-        with _in_memory(chain + private) as path:
+        with _in_memory(identity) as path:
             if path:
                 context.load_cert_chain(path, password=password)
             elif certificate.path and key.path and certificate.path.is_file() and key.path.is_file():
@@ -81,7 +84,7 @@ def _load_identity(context: ssl.SSLContext, certificate: Source, key: Source) ->
             else:
                 with tempfile.TemporaryDirectory() as folder:
                     path = Path(folder, "identity.pem")
-                    path.write_bytes(chain + private)
+                    path.write_bytes(identity)
                     context.load_cert_chain(path, password=password)
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
@@ -110,12 +113,12 @@ def _in_memory(content: bytes) -> Iterator[Path | None]:
         yield path if os.access(path, os.R_OK) else None
 
 
-def _sections(source: Source, kind: re.Pattern[bytes], name: str) -> bytes:
+def _sections(source: Source, kind: re.Pattern[str], name: str) -> str:
     """The sections of a PEM that are of this kind, without what surrounds them."""
-    found = kind.findall(source.content)
+    found = kind.findall(source.text)
     if not found:
         raise ConfigurationError(f"there is no {name} in PEM format{_place(source, ' in ')}")
-    return b"\n".join(found) + b"\n"
+    return "\n".join(found) + "\n"
 
 
 def _place(source: Source, before: str = " ") -> str:
@@ -134,13 +137,10 @@ def in_folder(folder: str | os.PathLike[str], file_name: str) -> Path:
     raise FileNotFoundError(2, f"No such file or directory{hint}", str(path))
 
 
-def bearer(content: bytes) -> str:
+def bearer(token: Source) -> str:
     """The header for a token."""
-    # Editors and shells of Windows add a byte-order mark, or write UTF-16.
-    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    token = content.decode("utf-16" if is_utf16 else "utf-8-sig", errors="replace")
     # In a file that `raftmap token` wrote, its hash follows on a line of its own.
-    text = token.strip().partition("\n")[0].strip()
+    text = token.text.strip().partition("\n")[0].strip()
     # The error does not show it, because it is a secret.
     if not re.fullmatch(r"[!-~]+", text):
         raise ConfigurationError("the token is empty or has invalid characters: copy it as `raftmap token` printed it")

@@ -1,7 +1,5 @@
 """A response that is a stream of messages."""
 
-from __future__ import annotations
-
 import math
 from contextlib import suppress
 from typing import Any

@@ -1,7 +1,5 @@
 """TLS in memory: it does not matter how its bytes travel."""
 
-from __future__ import annotations
-
 import ssl
 
 from .._runtime.io import RECEIVE_BYTES

@@ -1,12 +1,10 @@
 """The calls: what each sends, and what its response means."""
 
-from __future__ import annotations
-
 from binascii import a2b_base64, b2a_base64
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from .._arguments import MISSING, check_flag, check_integer, check_seconds
 from .._types import (
@@ -25,14 +23,12 @@ from .._types import (
 from . import messages
 from .messages import encode, extended
 
-T = TypeVar("T")
-
-Text = str | bytes
-Message = Mapping[str, Any]
+type Text = str | bytes
+type Message = Mapping[str, Any]
 
 
 @dataclass(slots=True)
-class Call(Generic[T]):
+class Call[T]:
     """A request that has one response."""
 
     method: str
@@ -126,7 +122,7 @@ def put_many(
     return Call("Map/Put", request, _revision, is_write=True, response=None if encoded else NOTHING)
 
 
-def pairs(entries: Iterable[T]) -> Iterator[T]:
+def pairs[T](entries: Iterable[T]) -> Iterator[T]:
     for pair in entries:
         if isinstance(pair, Entry):
             raise TypeError("an Entry would lose its expiry: pass pairs of key and value, and a `ttl` if they expire")
@@ -293,7 +289,7 @@ def _several(keys: Iterable[Text]) -> Sequence[Text]:
     return list(keys)
 
 
-def _all_of(kind: type[T], name: str, given: Iterable[T]) -> list[T]:
+def _all_of[T](kind: type[T], name: str, given: Iterable[T]) -> list[T]:
     if isinstance(given, kind):
         raise TypeError(f"`{name}` must be a list: put the {kind.__name__} in brackets")
     if is_function(given):

@@ -4,8 +4,6 @@ For example, the keys a, c and e are stored, and the transaction has set b and d
 and b. Its commit depends on the range up to b having one key, so a new key d causes no conflict.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from typing import NamedTuple
 

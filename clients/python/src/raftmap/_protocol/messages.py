@@ -1,7 +1,5 @@
 """The messages of `map.proto` and `cluster.proto`, in JSON, and what surrounds them in the Connect protocol."""
 
-from __future__ import annotations
-
 import json
 import struct
 from binascii import a2b_base64, b2a_base64

@@ -1,7 +1,5 @@
 """What follows from a failed attempt. Pure: no clock and no sockets, and chance is an argument."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping
 from enum import Enum

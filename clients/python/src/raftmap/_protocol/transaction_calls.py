@@ -1,7 +1,5 @@
 """The calls that read keys, and write them if they are unchanged: in one map, or in several."""
 
-from __future__ import annotations
-
 from binascii import b2a_base64
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from functools import partial
@@ -14,8 +12,8 @@ from .listing import Page, Query, Span
 from .messages import encode, extended
 
 #: The name of a map, and a key in it.
-Place = tuple[str, bytes]
-Found = dict[Place, Entry | None]
+type Place = tuple[str, bytes]
+type Found = dict[Place, Entry | None]
 
 
 class Write(NamedTuple):

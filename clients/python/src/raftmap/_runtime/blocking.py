@@ -4,8 +4,6 @@ gevent can patch the standard library after a client was created. So whatever a 
 moment, and no older lock is held during a wait.
 """
 
-from __future__ import annotations
-
 import math
 import select
 import socket
@@ -14,19 +12,17 @@ import time
 from collections import deque
 from collections.abc import Callable, Coroutine
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 
 from .clock import now, uptime
 from .io import RECEIVE_BYTES, TICK, Address, Io, Receiver, seconds_left
 from .lookup import LOOKUPS, literal
 
-T = TypeVar("T")
-
 #: The client closes a connection whose server accepts no data for so many seconds.
 SEND_TIMEOUT = 10.0
 
 
-def run(call: Coroutine[Any, Any, T]) -> T:
+def run[T](call: Coroutine[Any, Any, T]) -> T:
     """Runs shared code to its end. With `BlockingIo`, nothing in it waits for an event loop."""
     try:
         call.send(None)

@@ -5,8 +5,6 @@
 still has the rest of its time.
 """
 
-from __future__ import annotations
-
 import time
 from collections.abc import Callable
 from functools import partial

@@ -1,7 +1,5 @@
 """Sockets and time for the tasks of an event loop."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 import socket
@@ -9,14 +7,12 @@ from collections import OrderedDict, deque
 from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import Context
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from .clock import now, uptime
 from .io import RECEIVE_BYTES, TICK, Address, Io, Receiver
 from .lookup import LOOKUPS, literal
 from .timer import Timer
-
-T = TypeVar("T")
 
 #: Seconds between two checks whether calls have waited too long for admission.
 CHECK_INTERVAL = 0.1
@@ -27,7 +23,7 @@ CLEAN_UP_TIMEOUT = 2.0
 _background: set[asyncio.Task[None]] = set()
 
 
-async def within(operation: Awaitable[T], until: float) -> T:
+async def within[T](operation: Awaitable[T], until: float) -> T:
     """The result of `operation`, or `TimeoutError`. `asyncio.timeout` would follow the loop's clock, not ours."""
     task = asyncio.ensure_future(operation)
     try:
@@ -184,7 +180,7 @@ class AsyncioChannel:
         self._raw.close()
 
 
-class Places(Generic[T]):
+class Places[T]:
     """A limited number of places, and the queue for them. `T` is what the owner notes about a task that waits."""
 
     def __init__(self, count: int) -> None:

@@ -1,7 +1,5 @@
 """Forked processes: a session, a connection or a lock of the parent process is of no use to them."""
 
-from __future__ import annotations
-
 import os
 import weakref
 from typing import Protocol

@@ -4,8 +4,6 @@ The shared code is written with `async`. `AsyncClient` awaits it. `Client` gives
 never waits for an event loop, and runs to its end in one step (`blocking.run`).
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Callable, Coroutine
 from typing import Any, Protocol
@@ -17,7 +15,7 @@ RECEIVE_BYTES = 64 << 10
 #: Seconds between two calls of `Receiver.tick`, at most.
 TICK = 1.0
 #: An address of a host, as `socket.getaddrinfo` returns it.
-Address = tuple[Any, ...]
+type Address = tuple[Any, ...]
 
 
 class LookupTimeout(TimeoutError):

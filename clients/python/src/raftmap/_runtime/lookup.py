@@ -5,8 +5,6 @@ loop would keep the program from exiting meanwhile. An answer is kept until a ne
 lookup of a name is waited for.
 """
 
-from __future__ import annotations
-
 import socket
 import threading
 from concurrent.futures import Future

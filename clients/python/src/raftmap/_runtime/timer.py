@@ -1,7 +1,5 @@
 """Timers of an event loop that keep real time, also while a test has frozen or moved the loop's clock."""
 
-from __future__ import annotations
-
 import asyncio
 import threading
 import time

@@ -7,8 +7,6 @@ Input and output are one socket rather than pipes. A socket has timeouts that ig
 it, and `shutdown` ends it even if another process has a copy.
 """
 
-from __future__ import annotations
-
 import atexit
 import json
 import os

@@ -1,7 +1,5 @@
 """Finds the program `raftmap` for a temporary server."""
 
-from __future__ import annotations
-
 import importlib
 import os
 import shutil

@@ -1,7 +1,5 @@
 """One run of a transaction's function: the keys and ranges as it sees them, and what it wants to write."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterable
 from typing import Any
 
@@ -22,7 +20,7 @@ _OPERATIONS_DEFAULT = 10_000
 _SUMS = range(-(2**63), 2**63)
 
 #: A key of a range, and its entry if it is stored.
-Listed = tuple[bytes, Entry | None]
+type Listed = tuple[bytes, Entry | None]
 
 
 class Attempt:

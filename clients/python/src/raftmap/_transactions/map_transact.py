@@ -6,8 +6,6 @@ for moves, unknown fields and expiry then apply. If the function of the keys a, 
 also requires that c is unchanged.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable
 from typing import Any, override

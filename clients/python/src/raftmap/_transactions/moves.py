@@ -1,7 +1,5 @@
 """Refuses a function that moves a copy of a value, because a copy lacks the fields that its type does not know."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 

@@ -1,12 +1,10 @@
 """`pop` and `popitem` of a typed map. Both clients share this code."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
-from typing import Generic
 
 from .._arguments import MISSING
-from .._coding.coding import Coding, K, V
+from .._coding.coding import Coding
+from .._coding.keys import Key
 from .._core.core import Core, pinned
 from .._core.functions import check_not_escaping, check_not_nested, is_nested
 from .._core.key_queues import Ticket
@@ -20,7 +18,7 @@ from .rewrite import Rewrite
 _FIRST_KEY = b""
 
 
-class Pop(Generic[K, V]):
+class Pop[K: Key, V]:
     """One call. `core` returns the current one, or raises `ClientClosed`."""
 
     def __init__(self, core: Callable[[], Core], coding: Coding[K, V]) -> None:

@@ -5,13 +5,11 @@ known to fit. If key a was read at revision 5, and a page arrives from revision 
 If neither has changed, 8 is the new revision. Otherwise the function runs again.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from functools import cached_property
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from .._core.core import Core
 from .._errors import ClientClosed, NotApplied, RaftmapError
@@ -22,8 +20,6 @@ from .._protocol.transaction_calls import Found, Place, RangeCondition, Snapshot
 from .._runtime.io import Gate
 from .._types import Entry
 from .turn import Turn
-
-T = TypeVar("T")
 
 #: The default limit of a response.
 _RESPONSE_BYTES = 4 << 20
@@ -209,7 +205,7 @@ class Reads:
         self._revision = read.revision
         return read
 
-    async def _call(self, core: Core, call: Call[T]) -> T:
+    async def _call[T](self, core: Core, call: Call[T]) -> T:
         return await self._turn.read(core, call, self._turn.time_for_read(self.deadline.time))
 
 

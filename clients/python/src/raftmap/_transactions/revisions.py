@@ -1,7 +1,5 @@
 """Which keys have changed during a call. A failed commit does not say so, and an error must blame no other key."""
 
-from __future__ import annotations
-
 from .._errors import NotApplied
 from .._protocol.transaction_calls import Found, Place
 

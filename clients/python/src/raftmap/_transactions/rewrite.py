@@ -5,8 +5,6 @@ and sends 6. Another client has meanwhile written 7, so the write fails, and its
 without another read. After a second conflict, it reads in a turn, so that no other writer can come between.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

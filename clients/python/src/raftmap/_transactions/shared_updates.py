@@ -4,8 +4,6 @@ The first caller drives a batch. As soon as it would work for others, it hands t
 so that no caller's cancellation fails the others.
 """
 
-from __future__ import annotations
-
 import math
 from collections import OrderedDict
 from collections.abc import Callable
@@ -29,7 +27,7 @@ CALLERS_MAX, FUNCTIONS_SECONDS = 1024, 0.05
 GRACE = 0.05
 
 #: From the stored value, if any: the result of the call, and the value to store.
-Change = Callable[[bytes | None], tuple[Any, bytes]]
+type Change = Callable[[bytes | None], tuple[Any, bytes]]
 
 
 class State(Enum):

@@ -7,8 +7,6 @@
     page.text = "new"           # reaches only "home"
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from .._coding.coding import IMMUTABLE, Coding, Original

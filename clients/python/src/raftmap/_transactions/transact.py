@@ -8,11 +8,9 @@ for that: calls that all read one key would keep each other in its queue forever
 neither yield nor queue.
 """
 
-from __future__ import annotations
-
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from .._arguments import check_seconds
 from .._core.core import Core, pinned
@@ -26,8 +24,6 @@ from .attempt import Attempt
 from .reads import RANGES_MAX, Conflict, Deadline, Reads
 from .revisions import Revisions, gave_up
 from .turn import CONFLICTS_BEFORE_TURN, Turn, waited_in_vain
-
-T = TypeVar("T")
 
 
 class Fence(Protocol):
@@ -63,7 +59,7 @@ class Transact:
         self._names: dict[Place, object] = {}
         self._revisions = Revisions()
 
-    async def run(self, function: Callable[[Attempt], Awaitable[T]]) -> T:
+    async def run[T](self, function: Callable[[Attempt], Awaitable[T]]) -> T:
         try:
             ahead = await self._begin()
             while True:
@@ -103,7 +99,7 @@ class Transact:
     def _function_deadline(self) -> Deadline:
         return Deadline(self._deadline, self._gave_up)
 
-    async def _run_function(
+    async def _run_function[T](
         self, function: Callable[[Attempt], Awaitable[T]], attempt: Attempt
     ) -> tuple[T, dict[Place, Write]]:
         if self._fence:

@@ -1,11 +1,8 @@
 """A call's turn at the leader, during which other writes to its keys wait. So a slow function does not starve."""
 
-from __future__ import annotations
-
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from contextlib import contextmanager, suppress
-from typing import TypeVar
 
 from .._core.core import Core
 from .._errors import ClientClosed, NotApplied, RaftmapError
@@ -14,8 +11,6 @@ from .._protocol.calls import Call
 from .._protocol.listing import Span
 from .._protocol.retry import Failed
 from .._protocol.transaction_calls import Found, Place, RangeCondition, Snapshot, Write
-
-T = TypeVar("T")
 
 #: After so many conflicts, a call asks for a turn.
 CONFLICTS_BEFORE_TURN = 2
@@ -78,7 +73,7 @@ class Turn:
         with suppress(RuntimeError):
             self.io.spawn(self._release(turn))
 
-    async def read(self, core: Core, call: Call[T], timeout: float | None) -> T:
+    async def read[T](self, core: Core, call: Call[T], timeout: float | None) -> T:
         """Writes that wait for this turn may occupy all places of the client, so its requests need none."""
         return await (core.call_at_once if self.id and call.response is None else core.call)(call, timeout)
 

@@ -1,14 +1,12 @@
 """The typed map for `asyncio`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping
 from datetime import timedelta
-from typing import Any, Generic, NoReturn, TypeVar, Unpack, overload
+from typing import Any, NoReturn, Unpack, overload
 
 from .._arguments import MISSING
-from .._coding.coding import Coding, K, V
-from .._coding.keys import Bound
+from .._coding.coding import Coding
+from .._coding.keys import Bound, Key
 from .._core.base_client import BaseClient
 from .._core.loops import iterate_async
 from .._watch.mirror import AsyncMirror
@@ -17,10 +15,8 @@ from .mirror import AsyncTypedMirror
 from .typed_calls import LoopOptions, TypedCalls, natural
 from .watch import AsyncTypedWatch
 
-T = TypeVar("T")
 
-
-class AsyncTypedMap(Generic[K, V]):
+class AsyncTypedMap[K: Key, V]:
     """Like `TypedMap`, but operators cannot be awaited, so methods replace them.
 
     Use `async for` with the map, `keys`, `values`, `items`, `range` and `watch`. Await all other methods except
@@ -53,7 +49,7 @@ class AsyncTypedMap(Generic[K, V]):
     @overload
     async def get(self, key: K, /) -> V | None: ...
     @overload
-    async def get(self, key: K, /, default: V | T) -> V | T: ...
+    async def get[T](self, key: K, /, default: V | T) -> V | T: ...
     async def get(self, key: K, /, default: Any = None) -> Any:
         """Returns the value of a key, or `default` if the key does not exist."""
         stored = self._coding.key(key)
@@ -75,7 +71,7 @@ class AsyncTypedMap(Generic[K, V]):
     @overload
     async def get_many(self, keys: Iterable[K], /) -> list[V | None]: ...
     @overload
-    async def get_many(self, keys: Iterable[K], /, default: V | T) -> list[V | T]: ...
+    async def get_many[T](self, keys: Iterable[K], /, default: V | T) -> list[V | T]: ...
     async def get_many(self, keys: Iterable[K], /, default: Any = None) -> Any:
         """Returns the values of several keys, in their order, all at one revision. A missing key gives `default`."""
         return await self._calls.get_many(keys, default)
@@ -99,7 +95,7 @@ class AsyncTypedMap(Generic[K, V]):
     @overload
     async def pop(self, key: K, /) -> V: ...
     @overload
-    async def pop(self, key: K, /, default: V | T) -> V | T: ...
+    async def pop[T](self, key: K, /, default: V | T) -> V | T: ...
     async def pop(self, key: K, /, default: Any = MISSING) -> Any:
         """Deletes a key, and returns its value. If it does not exist, returns `default` or else raises `KeyError`.
 
@@ -222,7 +218,7 @@ class AsyncTypedMap(Generic[K, V]):
         """
         return await self._calls.update(first, function, keywords)
 
-    async def transact(
+    async def transact[T](
         self, keys: Iterable[K], function: Callable[[dict[K, V]], T], *, ttl: float | timedelta | None = None
     ) -> T:
         """Gives the function a dict of those `keys` that exist, writes what it changes there, and returns its result.

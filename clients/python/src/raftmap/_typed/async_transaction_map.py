@@ -1,22 +1,18 @@
 """A typed map within a transaction, for `asyncio`."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Awaitable, Coroutine, Generator, Iterable
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, NoReturn, Unpack, overload
 
 from .._arguments import MISSING, bounds_to_delete
-from .._coding.coding import Coding, K, V
-from .._coding.keys import Bound
+from .._coding.coding import Coding
+from .._coding.keys import Bound, Key
 from .._core.base_client import BaseClient
 from .._transactions.attempt import Attempt
 from .._types import to_ttl_ms
 from .async_map import AsyncTypedMap
-from .transaction_map import L, View, check_map
+from .transaction_map import View, check_map
 from .typed_calls import RangeOptions
-
-T = TypeVar("T")
 
 
 class _Done:
@@ -26,7 +22,7 @@ class _Done:
         yield from ()
 
 
-class AsyncTransactionMap(View[K, V]):
+class AsyncTransactionMap[K: Key, V](View[K, V]):
     """Like `TransactionMap`, but methods replace `in`, `del`, `len` and `bool`.
 
     `[]=`, `put`, `replace` and `add` take effect at once, with or without `await`. Use `async for` for loops, and await
@@ -37,7 +33,7 @@ class AsyncTransactionMap(View[K, V]):
         super().__init__(client, attempt, coding)
         self._begun = begun
 
-    def _note(self, name: str, call: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
+    def _note[T](self, name: str, call: Coroutine[Any, Any, T]) -> Coroutine[Any, Any, T]:
         self._begun.append((name, call))
         return call
 
@@ -67,7 +63,7 @@ class AsyncTransactionMap(View[K, V]):
     @overload
     def get(self, key: K, /) -> Coroutine[Any, Any, V | None]: ...
     @overload
-    def get(self, key: K, /, default: V | T) -> Coroutine[Any, Any, V | T]: ...
+    def get[T](self, key: K, /, default: V | T) -> Coroutine[Any, Any, V | T]: ...
     def get(self, key: K, /, default: Any = None) -> Any:
         """Returns the value of a key, or `default` if the key does not exist."""
         return self._note("get", self._get(key, default))
@@ -75,7 +71,7 @@ class AsyncTransactionMap(View[K, V]):
     @overload
     def get_many(self, keys: Iterable[K], /) -> Coroutine[Any, Any, list[V | None]]: ...
     @overload
-    def get_many(self, keys: Iterable[K], /, default: V | T) -> Coroutine[Any, Any, list[V | T]]: ...
+    def get_many[T](self, keys: Iterable[K], /, default: V | T) -> Coroutine[Any, Any, list[V | T]]: ...
     def get_many(self, keys: Iterable[K], /, default: Any = None) -> Any:
         """Returns the values of several keys, in their order. A missing key gives `default`."""
         return self._note("get_many", self._get_many(keys, default))
@@ -98,7 +94,7 @@ class AsyncTransactionMap(View[K, V]):
         self._attempt.put(self._coding, key, value, to_ttl_ms(ttl), replaces=True)
         return _Done()
 
-    def move(self, key: K, target: AsyncTypedMap[L, Any], target_key: L) -> Coroutine[Any, Any, bool]:
+    def move[L: Key](self, key: K, target: AsyncTypedMap[L, Any], target_key: L) -> Coroutine[Any, Any, bool]:
         """Moves a value, with its unknown fields and its expiry, and returns whether `key` existed.
 
         It replaces what `target` has at `target_key`. If the type of `target` cannot read it, it raises `DecodeError`.
@@ -117,7 +113,7 @@ class AsyncTransactionMap(View[K, V]):
     @overload
     def pop(self, key: K, /) -> Coroutine[Any, Any, V]: ...
     @overload
-    def pop(self, key: K, /, default: V | T) -> Coroutine[Any, Any, V | T]: ...
+    def pop[T](self, key: K, /, default: V | T) -> Coroutine[Any, Any, V | T]: ...
     def pop(self, key: K, /, default: Any = MISSING) -> Any:
         """Deletes a key, and returns its value. If it does not exist, returns `default` or else raises `KeyError`."""
         return self._note("pop", self._pop(key, default))
@@ -205,4 +201,4 @@ class AsyncTransactionMap(View[K, V]):
 
 
 #: A call that has to be awaited, and the name of its method.
-Begun = tuple[str, Coroutine[Any, Any, Any]]
+type Begun = tuple[str, Coroutine[Any, Any, Any]]

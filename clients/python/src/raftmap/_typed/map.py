@@ -1,14 +1,12 @@
 """The typed map for threads."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, ItemsView, Iterable, Iterator, KeysView, Mapping, MutableMapping, ValuesView
 from datetime import timedelta
-from typing import TYPE_CHECKING, Any, TypeVar, Unpack, overload
+from typing import TYPE_CHECKING, Any, Unpack, overload
 
 from .._arguments import MISSING
-from .._coding.coding import Coding, K, V
-from .._coding.keys import Bound
+from .._coding.coding import Coding
+from .._coding.keys import Bound, Key
 from .._core.base_client import BaseClient
 from .._core.loops import iterate
 from .._runtime.blocking import run
@@ -22,10 +20,8 @@ from .watch import TypedWatch
 if TYPE_CHECKING:
     from _typeshed import SupportsKeysAndGetItem
 
-T = TypeVar("T")
 
-
-class TypedMap(MutableMapping[K, V]):
+class TypedMap[K: Key, V](MutableMapping[K, V]):
     """A map of the cluster that is used like a `dict`, in key order. `Client.typed` creates it.
 
     It is a `MutableMapping`, with `m[key]`, `m[key] = value`, `del m[key]`, `in`, `for`, `reversed`, `len` and `bool`.
@@ -93,7 +89,7 @@ class TypedMap(MutableMapping[K, V]):
     @overload
     def get(self, key: K, /) -> V | None: ...
     @overload
-    def get(self, key: K, /, default: V | T) -> V | T: ...
+    def get[T](self, key: K, /, default: V | T) -> V | T: ...
     def get(self, key: K, /, default: Any = None) -> Any:
         """Returns the value of a key, or `default` if the key does not exist."""
         stored = self._coding.key(key)
@@ -103,7 +99,7 @@ class TypedMap(MutableMapping[K, V]):
     @overload
     def get_many(self, keys: Iterable[K], /) -> list[V | None]: ...
     @overload
-    def get_many(self, keys: Iterable[K], /, default: V | T) -> list[V | T]: ...
+    def get_many[T](self, keys: Iterable[K], /, default: V | T) -> list[V | T]: ...
     def get_many(self, keys: Iterable[K], /, default: Any = None) -> Any:
         """Returns the values of several keys, in their order, all at one revision. A missing key gives `default`."""
         return run(self._calls.get_many(keys, default))
@@ -123,7 +119,7 @@ class TypedMap(MutableMapping[K, V]):
     @overload
     def pop(self, key: K, /) -> V: ...
     @overload
-    def pop(self, key: K, /, default: V | T) -> V | T: ...
+    def pop[T](self, key: K, /, default: V | T) -> V | T: ...
     def pop(self, key: K, /, default: Any = MISSING) -> Any:
         """Deletes a key, and returns its value. If it does not exist, returns `default` or else raises `KeyError`.
 
@@ -259,7 +255,7 @@ class TypedMap(MutableMapping[K, V]):
         """
         return run(self._calls.update(first, function, keywords))
 
-    def transact(
+    def transact[T](
         self, keys: Iterable[K], function: Callable[[dict[K, V]], T], *, ttl: float | timedelta | None = None
     ) -> T:
         """Gives the function a dict of those `keys` that exist, writes what it changes there, and returns its result.

@@ -1,15 +1,14 @@
 """Mirrors of typed maps."""
 
-from __future__ import annotations
-
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
-from typing import Any
+from typing import Any, Self
 
-from .._coding.coding import Coding, K, V
+from .._coding.coding import Coding
+from .._coding.keys import Key
 from .._watch.mirror import AsyncMirror, Mirror, Mirrored
 
 
-class TypedMirrored(Mapping[K, V]):
+class TypedMirrored[K: Key, V](Mapping[K, V]):
     """What both kinds share. A value is decoded when it is read, so one bad entry does not hide the others."""
 
     _mirror: Mirrored
@@ -53,7 +52,7 @@ class TypedMirrored(Mapping[K, V]):
         return _Values(self)
 
 
-class _Items(ItemsView[K, V]):
+class _Items[K: Key, V](ItemsView[K, V]):
     """The inherited view would fail if a key is deleted during the iteration."""
 
     _mapping: TypedMirrored[K, V]
@@ -62,7 +61,7 @@ class _Items(ItemsView[K, V]):
         return map(self._mapping._coding.read_item, self._mapping._mirror.entries())
 
 
-class _Values(ValuesView[V]):
+class _Values[V](ValuesView[V]):
     _mapping: TypedMirrored[Any, V]
 
     def __iter__(self) -> Iterator[V]:
@@ -72,7 +71,7 @@ class _Values(ValuesView[V]):
         return any(each == value for each in self)
 
 
-class TypedMirror(TypedMirrored[K, V]):
+class TypedMirror[K: Key, V](TypedMirrored[K, V]):
     """A copy of a typed map in memory, as a read-only `Mapping`. It is kept up to date like a `Mirror`.
 
     A value of another type fails only the reads that include it.
@@ -94,14 +93,14 @@ class TypedMirror(TypedMirrored[K, V]):
         """Stops updating the copy."""
         self._mirror.close()
 
-    def __enter__(self) -> TypedMirror[K, V]:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *error: object) -> None:
         self.close()
 
 
-class AsyncTypedMirror(TypedMirrored[K, V]):
+class AsyncTypedMirror[K: Key, V](TypedMirrored[K, V]):
     """Like `TypedMirror`, but kept up to date like an `AsyncMirror`. Await `changed` and `close`."""
 
     _mirror: AsyncMirror
@@ -120,7 +119,7 @@ class AsyncTypedMirror(TypedMirrored[K, V]):
         """Stops updating the copy."""
         await self._mirror.close()
 
-    async def __aenter__(self) -> AsyncTypedMirror[K, V]:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *error: object) -> None:

@@ -1,12 +1,9 @@
 """What the function of `client.transact` works with."""
 
-from __future__ import annotations
-
 import inspect
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
-from .._coding.coding import K, V
+from .._coding.keys import Key
 from .._core.base_client import BaseClient
 from .._core.functions import check_result
 from .._runtime.event_loop import cancelled_at
@@ -15,8 +12,6 @@ from .async_map import AsyncTypedMap
 from .async_transaction_map import AsyncTransactionMap, Begun
 from .map import TypedMap
 from .transaction_map import TransactionMap, check_map
-
-T = TypeVar("T")
 
 #: Seconds that an async function gets beyond its timeout for the error of a read, which says more than its own.
 GRACE = 0.05
@@ -34,11 +29,11 @@ class Transaction:
     def __init__(self, client: BaseClient, attempt: Attempt) -> None:
         self._client, self._attempt = client, attempt
 
-    def __getitem__(self, map: TypedMap[K, V]) -> TransactionMap[K, V]:
+    def __getitem__[K: Key, V](self, map: TypedMap[K, V]) -> TransactionMap[K, V]:
         check_map(self._client, self._attempt, map, TypedMap)
         return TransactionMap(self._client, self._attempt, map._coding)
 
-    async def _run(self, function: Callable[[Transaction], T]) -> T:
+    async def _run[T](self, function: Callable[[Transaction], T]) -> T:
         result = function(self)
         if inspect.isgenerator(result) or inspect.isasyncgen(result):
             raise TypeError("the function must not be a generator, or return one: it would run after the transaction")
@@ -52,11 +47,11 @@ class AsyncTransaction:
         self._client, self._attempt = client, attempt
         self._begun: list[Begun] = []
 
-    def __getitem__(self, map: AsyncTypedMap[K, V]) -> AsyncTransactionMap[K, V]:
+    def __getitem__[K: Key, V](self, map: AsyncTypedMap[K, V]) -> AsyncTransactionMap[K, V]:
         check_map(self._client, self._attempt, map, AsyncTypedMap)
         return AsyncTransactionMap(self._client, self._attempt, map._coding, self._begun)
 
-    async def _run(self, function: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
+    async def _run[T](self, function: Callable[[AsyncTransaction], Awaitable[T]]) -> T:
         running = function(self)
         if not inspect.isawaitable(running):
             self._close_forgotten()

@@ -1,15 +1,12 @@
 """A typed map within a transaction: what both clients share, and the form for threads."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, ItemsView, Iterable, Iterator, KeysView, ValuesView
-from datetime import date, timedelta
-from typing import Any, Generic, TypeVar, Unpack, overload
-from uuid import UUID
+from datetime import timedelta
+from typing import Any, Unpack, overload
 
 from .._arguments import MISSING, bounds_to_delete
-from .._coding.coding import Coding, K, V
-from .._coding.keys import Bound
+from .._coding.coding import Coding
+from .._coding.keys import Bound, Key
 from .._core.base_client import BaseClient
 from .._protocol.listing import Query
 from .._runtime.blocking import run
@@ -19,11 +16,8 @@ from .map import TypedMap
 from .typed_calls import RangeOptions, query_of, several
 from .views import Items, Keys, Values
 
-T = TypeVar("T")
-L = TypeVar("L", bound=str | bytes | int | UUID | date | tuple[Any, ...])
 
-
-class View(Generic[K, V]):
+class View[K: Key, V]:
     """What both kinds of views share."""
 
     def __init__(self, client: BaseClient, attempt: Attempt, coding: Coding[K, V]) -> None:
@@ -92,7 +86,7 @@ class View(Generic[K, V]):
     async def _delete_range(self, query: Query | None) -> int:
         return await self._attempt.delete_range(self._coding, query) if query else 0
 
-    async def _loop(
+    async def _loop[T](
         self, query: Query | None, read: Callable[[Listed], T], keys_only: bool = False
     ) -> AsyncIterator[T]:
         if query:
@@ -112,7 +106,7 @@ class View(Generic[K, V]):
         return self._read_item(listed)[1]
 
 
-class TransactionMap(View[K, V]):
+class TransactionMap[K: Key, V](View[K, V]):
     """A typed map within a transaction, with the operators of `TypedMap`. Reads see the transaction's own writes.
 
     Each read of a key, also by a loop, returns the same object. If you change that object in place, it is written. A
@@ -145,7 +139,7 @@ class TransactionMap(View[K, V]):
     @overload
     def get(self, key: K, /) -> V | None: ...
     @overload
-    def get(self, key: K, /, default: V | T) -> V | T: ...
+    def get[T](self, key: K, /, default: V | T) -> V | T: ...
     def get(self, key: K, /, default: Any = None) -> Any:
         """Returns the value of a key, or `default` if the key does not exist."""
         return run(self._get(key, default))
@@ -153,7 +147,7 @@ class TransactionMap(View[K, V]):
     @overload
     def get_many(self, keys: Iterable[K], /) -> list[V | None]: ...
     @overload
-    def get_many(self, keys: Iterable[K], /, default: V | T) -> list[V | T]: ...
+    def get_many[T](self, keys: Iterable[K], /, default: V | T) -> list[V | T]: ...
     def get_many(self, keys: Iterable[K], /, default: Any = None) -> Any:
         """Returns the values of several keys, in their order. A missing key gives `default`."""
         return run(self._get_many(keys, default))
@@ -170,7 +164,7 @@ class TransactionMap(View[K, V]):
         """Sets a key to exactly this value. Unlike `put`, it keeps no unknown fields and no expiry."""
         self._attempt.put(self._coding, key, value, to_ttl_ms(ttl), replaces=True)
 
-    def move(self, key: K, target: TypedMap[L, Any], target_key: L) -> bool:
+    def move[L: Key](self, key: K, target: TypedMap[L, Any], target_key: L) -> bool:
         """Moves a value, with its unknown fields and its expiry, and returns whether `key` existed.
 
         It replaces what `target` has at `target_key`. If the type of `target` cannot read it, it raises `DecodeError`.
@@ -185,7 +179,7 @@ class TransactionMap(View[K, V]):
     @overload
     def pop(self, key: K, /) -> V: ...
     @overload
-    def pop(self, key: K, /, default: V | T) -> V | T: ...
+    def pop[T](self, key: K, /, default: V | T) -> V | T: ...
     def pop(self, key: K, /, default: Any = MISSING) -> Any:
         """Deletes a key, and returns its value. If it does not exist, returns `default` or else raises `KeyError`."""
         return run(self._pop(key, default))
@@ -275,7 +269,7 @@ class TransactionMap(View[K, V]):
         return run(self._delete_range(query))
 
 
-def _iterate(loop: AsyncIterator[T]) -> Iterator[T]:
+def _iterate[T](loop: AsyncIterator[T]) -> Iterator[T]:
     async def step() -> T:
         return await anext(loop, MISSING)
 

@@ -1,15 +1,13 @@
 """What the two typed maps share: the call behind each method."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Coroutine, Iterable
 from datetime import timedelta
 from functools import partial
-from typing import Any, Generic, TypedDict, TypeVar
+from typing import Any, TypedDict
 
 from .._arguments import MISSING, bounds_to_delete, check_flag
-from .._coding.coding import Coding, K, Original, V
-from .._coding.keys import Bound
+from .._coding.coding import Coding, Original
+from .._coding.keys import Bound, Key
 from .._core.core import Core
 from .._core.functions import check_function, check_not_escaping, check_not_nested, check_result
 from .._core.loops import Loop
@@ -23,7 +21,7 @@ from .._transactions.transact import Transact
 from .._types import absent, extend, get, put, to_ttl_ms
 
 
-class RangeOptions(TypedDict, Generic[K], total=False):
+class RangeOptions[K: Key](TypedDict, total=False):
     """The arguments of `TransactionMap.range`."""
 
     start: Bound[K]
@@ -34,13 +32,11 @@ class RangeOptions(TypedDict, Generic[K], total=False):
     limit: int | None
 
 
-class LoopOptions(RangeOptions[K], total=False):
+class LoopOptions[K: Key](RangeOptions[K], total=False):
     """The arguments of `TypedMap.range`."""
 
     resume: bool
 
-
-T = TypeVar("T")
 
 #: As keywords of `update(mapping)`, these would be stored as keys.
 _OPTIONS = ("timeout", "default")
@@ -48,7 +44,7 @@ _OPTIONS = ("timeout", "default")
 _NO_VALUE: Call[bytes | None] = Call("Map/Get", b"{}", lambda _: None, response={})
 
 
-class TypedCalls(Generic[K, V]):
+class TypedCalls[K: Key, V]:
     def __init__(self, core: Callable[[], Core], coding: Coding[K, V], *, is_stale: bool = False) -> None:
         """`core` returns the current one of the map, or raises `ClientClosed`."""
         self._core, self._coding = core, coding
@@ -60,7 +56,7 @@ class TypedCalls(Generic[K, V]):
         check_not_escaping(self._core, "get")
         return self._reader().call(calls.get_value(stored) if stored else _NO_VALUE, None)
 
-    async def get_many(self, keys: Iterable[K], default: T) -> list[V | T]:
+    async def get_many[T](self, keys: Iterable[K], default: T) -> list[V | T]:
         stored = [self._coding.key(key) for key in several(keys)]
         check_not_escaping(self._core, "get_many")
         entries = await self._reader().call(calls.get_many({key for key in stored if key}, False, 0), None)
@@ -86,7 +82,7 @@ class TypedCalls(Generic[K, V]):
         stored = self._coding.key(key)
         return bool(stored) and await self._write("pop", [stored], calls.delete(stored))
 
-    async def pop(self, key: K, default: T) -> V | T:
+    async def pop[T](self, key: K, default: T) -> V | T:
         stored = self._coding.key(key)
         if stored and (value := await Pop(self._core, self._coding).pop(stored)) is not MISSING:
             return value
@@ -193,7 +189,7 @@ class TypedCalls(Generic[K, V]):
 
         return await shared_updates.update(self._core, coding, key, change, milliseconds)
 
-    async def transact(
+    async def transact[T](
         self, keys: Iterable[K], function: Callable[[dict[K, V]], T], ttl: float | timedelta | None
     ) -> T:
         named, milliseconds = several(keys), to_ttl_ms(ttl)
@@ -218,14 +214,14 @@ class TypedCalls(Generic[K, V]):
         encoded = {self._coding.key(key): self._coding.value(key, value) for key, value in pairs}
         await self._write("put", encoded, calls.put_many(encoded, ttl))
 
-    async def _write(self, instead: str, keys: Iterable[bytes], call: Call[T]) -> T:
+    async def _write[T](self, instead: str, keys: Iterable[bytes], call: Call[T]) -> T:
         core = self._core()
         check_not_nested(core.key_queues, self._coding, keys)
         check_not_escaping(self._core, instead)
         return await core.call(call, None)
 
 
-def query_of(
+def query_of[K: Key](
     coding: Coding[K, Any],
     *,
     start: Bound[K] = None,
@@ -251,7 +247,7 @@ def _loop(core: Callable[[], Core], query: Query, *, keys_only: bool, resume: bo
     return Loop(core, request, resume=resume)
 
 
-def several(keys: Iterable[K]) -> list[K]:
+def several[K: Key](keys: Iterable[K]) -> list[K]:
     if isinstance(keys, (str, bytes, bytearray, int)) or calls.is_function(keys):
         raise TypeError(f"several keys are a list, not {type(keys).__name__}")
     return list(keys)

@@ -1,11 +1,9 @@
 """The results of `keys()`, `items()` and `values()`. The inherited views would send a get for each key."""
 
-from __future__ import annotations
-
 from collections.abc import ItemsView, Iterator, KeysView, ValuesView
 from typing import Any, Protocol
 
-from .._coding.coding import K, V
+from .._coding.keys import Key
 
 
 class Ordered[K, V](Protocol):
@@ -18,14 +16,14 @@ class Ordered[K, V](Protocol):
     def values(self, *, reverse: bool) -> Iterator[V]: ...
 
 
-class Keys(KeysView[K]):
+class Keys[K: Key](KeysView[K]):
     _mapping: Ordered[K, Any]
 
     def __reversed__(self) -> Iterator[K]:
         return reversed(self._mapping)
 
 
-class Items(ItemsView[K, V]):
+class Items[K: Key, V](ItemsView[K, V]):
     _mapping: Ordered[K, V]
 
     def __iter__(self) -> Iterator[tuple[K, V]]:
@@ -35,7 +33,7 @@ class Items(ItemsView[K, V]):
         return self._mapping.range(reverse=True)
 
 
-class Values(ValuesView[V]):
+class Values[V](ValuesView[V]):
     _mapping: Ordered[Any, V]
 
     def __iter__(self) -> Iterator[V]:

@@ -1,17 +1,16 @@
 """Watches of typed maps."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
-from typing import Generic, Literal
+from typing import Literal, Self
 
-from .._coding.coding import Coding, K, V
+from .._coding.coding import Coding
+from .._coding.keys import Key
 from .._types import Change, Changes
 from .._watch.watch import AsyncWatch, Watch
 
 
-class TypedChange(Generic[K, V]):
+class TypedChange[K: Key, V]:
     """A change of one key of a typed map.
 
     A key or value of another type does not end the watch: only reading `key` or `value` raises `DecodeError`.
@@ -42,7 +41,7 @@ class TypedChange(Generic[K, V]):
 
 
 @dataclass(frozen=True)
-class TypedChanges(Generic[K, V]):
+class TypedChanges[K: Key, V]:
     """A batch of a typed map's watch: all changes up to one revision since the last batch."""
 
     reset: bool
@@ -58,12 +57,12 @@ class TypedChanges(Generic[K, V]):
     """The cluster's time, in milliseconds since 1970. Treat entries that expire by then as gone."""
 
 
-def _typed(changes: Changes, coding: Coding[K, V]) -> TypedChanges[K, V]:
+def _typed[K: Key, V](changes: Changes, coding: Coding[K, V]) -> TypedChanges[K, V]:
     typed = [TypedChange(change, coding) for change in changes.changes]
     return TypedChanges(changes.reset, typed, changes.revision, changes.time_ms)
 
 
-class TypedWatch(Iterator[TypedChanges[K, V]]):
+class TypedWatch[K: Key, V](Iterator[TypedChanges[K, V]]):
     """Iterates over batches of `TypedChanges`, like `Watch`. `with` closes it."""
 
     def __init__(self, watch: Watch, coding: Coding[K, V]) -> None:
@@ -76,14 +75,14 @@ class TypedWatch(Iterator[TypedChanges[K, V]]):
         """Ends the watch and its loop, also from another thread. So does closing the client."""
         self._watch.close()
 
-    def __enter__(self) -> TypedWatch[K, V]:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *error: object) -> None:
         self.close()
 
 
-class AsyncTypedWatch(AsyncIterator[TypedChanges[K, V]]):
+class AsyncTypedWatch[K: Key, V](AsyncIterator[TypedChanges[K, V]]):
     """Like `TypedWatch`, for `async for` and `async with`. Await `close`."""
 
     def __init__(self, watch: AsyncWatch, coding: Coding[K, V]) -> None:
@@ -96,7 +95,7 @@ class AsyncTypedWatch(AsyncIterator[TypedChanges[K, V]]):
         """Ends the watch and its loop. So does closing the client."""
         await self._watch.close()
 
-    async def __aenter__(self) -> AsyncTypedWatch[K, V]:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, *error: object) -> None:

@@ -1,7 +1,5 @@
 """Mirrors: an up-to-date copy of some entries in the program's memory."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import math
@@ -10,7 +8,7 @@ from contextlib import suppress
 from copy import copy
 from itertools import chain
 from types import TracebackType
-from typing import TypeVar
+from typing import Self
 
 from .._arguments import check_seconds
 from .._errors import ClientClosed, NotApplied
@@ -24,9 +22,6 @@ from .._runtime.io import Io
 from .._types import Changes, Entry, to_bytes
 from .mirror_clock import MirrorClock
 from .watch import WAIT, AsyncWatch, Watch, Watching
-
-M = TypeVar("M", bound="Mirror")
-A = TypeVar("A", bound="AsyncMirror")
 
 #: Seconds until a mirror tries again after an error. A refusal returns at once.
 RETRY_PAUSE = 0.5
@@ -248,7 +243,7 @@ class Mirror(Mirrored):
         with self._news:
             self._news.notify_all()
 
-    def __enter__(self: M) -> M:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(
@@ -270,7 +265,7 @@ class AsyncMirror(Mirrored):
         self._watch = watch
         self._news = asyncio.Condition()
 
-    async def _start(self: A) -> A:
+    async def _start(self) -> Self:
         await self._load()
         self._following = asyncio.ensure_future(self._follow())
         return self
@@ -319,7 +314,7 @@ class AsyncMirror(Mirrored):
         async with self._news:
             self._news.notify_all()
 
-    async def __aenter__(self: A) -> A:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(

@@ -4,8 +4,6 @@ A message has the time of the last write, not the current one. If a key is set a
 still says 0 at 9. So the estimate runs on through such a message, and the key is gone at 10 even if no other follows.
 """
 
-from __future__ import annotations
-
 from typing import NamedTuple
 
 from .._types import Changes

@@ -1,7 +1,5 @@
 """What a watcher knows, and where it continues after a break. Pure: no clock and no sockets."""
 
-from __future__ import annotations
-
 from .._protocol import messages
 from .._protocol.calls import Message
 from .._types import Change, Changes

@@ -1,11 +1,9 @@
 """Watches: the entries of some keys, then every change to them."""
 
-from __future__ import annotations
-
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from types import TracebackType
-from typing import TypeVar
+from typing import Self
 
 from .._arguments import check_integer, check_seconds
 from .._core.core import Core
@@ -19,9 +17,6 @@ from .._runtime.blocking import run
 from .._runtime.clock import uptime
 from .._types import Changes
 from .resume import Resume
-
-W = TypeVar("W", bound="Watch")
-A = TypeVar("A", bound="AsyncWatch")
 
 #: Seconds that a server waits for a change before it says that there is none. One that says nothing is left two seconds
 #: later (`attempt_timeout`).
@@ -116,7 +111,7 @@ class Watch(Watching, Iterator[Changes]):
         """Ends the watch and its loop, also from another thread. So does closing the client."""
         self._end()
 
-    def __enter__(self: W) -> W:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(
@@ -137,7 +132,7 @@ class AsyncWatch(Watching, AsyncIterator[Changes]):
         """Ends the watch and its loop. So does closing the client."""
         self._end()
 
-    async def __aenter__(self: A) -> A:
+    async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(
