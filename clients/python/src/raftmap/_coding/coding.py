@@ -36,7 +36,7 @@ class Original(NamedTuple):
 
     @property
     def has_fields(self) -> bool:
-        """Only such a value is followed to another key: equal numbers, texts and empty tuples can be one object."""
+        """Whether unknown fields follow the object to another key. Equal numbers or texts can be one object."""
         return self.stored.lstrip()[:1] in (b"{", b"[") and self.encoded not in (b"[]", b"null")
 
 
@@ -93,7 +93,7 @@ class Coding[K: Key, V]:
         return self.merged(key, self.value(key, value), original)
 
     def merged(self, key: K, encoded: bytes, original: Original | None) -> bytes:
-        """The same for a value that is encoded already."""
+        """Like `replacement`, for a value that is encoded already."""
         if original is None or original.stored == original.encoded:
             return encoded
         try:

@@ -1,7 +1,15 @@
 """Keeps the fields that a type does not know, by a three-way merge of JSON. Pure.
 
-`stored` is what was read, `before` is how the type writes that, and `after` is how it writes the new value. All three
-clients are tested with the cases in `tests/typed/kept-fields.json`.
+The invariant: an update keeps each stored field that its type does not know, or it fails with `WouldDrop`. For example,
+the type knows only `count`, and the function adds 1:
+
+    stored   {"count": 1, "color": "red"}   what the update has read
+    before   {"count": 1}                   how the type writes that value
+    after    {"count": 2}                   how the type writes the new value
+    result   {"count": 2, "color": "red"}
+
+`color` is unknown, because `stored` has it and `before` lacks it. A field that only `after` lacks was deleted on
+purpose. All three clients are tested with the cases in `tests/typed/kept-fields.json`.
 """
 
 import json
@@ -13,7 +21,7 @@ type Path = tuple[str, ...]
 
 
 def _number(text: str) -> tuple[str]:
-    """Keeps all digits, and does not equal `True`."""
+    """Represents a number by its text, so that it keeps all digits, and 1 differs from `True`."""
     return (text,)
 
 
@@ -31,7 +39,7 @@ class WouldDrop(ValueError):
 
 
 def keep(stored: bytes, before: bytes | None, after: bytes, recode: Callable[[bytes], bytes | None]) -> bytes:
-    """What to write instead of `after`. Raises `WouldDrop`.
+    """Returns the bytes to write instead of `after`. Raises `WouldDrop`.
 
     `recode` decodes and encodes again. Its result, like `before`, is `None` if that fails.
     """
@@ -94,7 +102,7 @@ def unknown_field(stored: bytes, before: bytes, recode: Callable[[bytes], bytes 
 
 
 def names_in(data: bytes) -> set[str]:
-    """Those of the fields, if the bytes are a JSON object."""
+    """Returns the names of the fields, if the bytes are a JSON object."""
     try:
         value = parse(data)
     except ValueError:
@@ -106,7 +114,7 @@ class Merge:
     def __init__(self, *, keeps_forms: bool = True, only: Container[Path] | None = None) -> None:
         """With `keeps_forms`, what is unchanged stays as it is stored, such as a time with more digits."""
         self._keeps_forms, self._only = keeps_forms, only
-        #: The unknown fields outside of arrays, and one within.
+        #: `unknown` has the paths of the unknown fields outside of arrays. `carried` is the first one within an array.
         self.unknown: list[Path] = []
         self.carried = ""
 
@@ -210,7 +218,7 @@ def parse(data: bytes) -> Any:
 
 
 def _fingerprint(value: Any, *, is_ordered: bool = True) -> str:
-    """The same for equal values."""
+    """Returns a text that is the same for equal values."""
     if type(value) is dict:
         fields = (f"{name!r}:{_fingerprint(value[name], is_ordered=is_ordered)}" for name in sorted(value))
         return f"{{{','.join(fields)}}}"

@@ -26,7 +26,7 @@ def is_adapter(kind: object) -> bool:
 
 
 def adapter_of_dataclass(kind: object) -> object | None:
-    """For one that pydantic has made, so that it is imported already."""
+    """Returns an adapter if pydantic has made the dataclass. The program has then imported pydantic."""
     is_ours = isinstance(kind, type) and hasattr(kind, "__pydantic_validator__")
     return sys.modules["pydantic"].TypeAdapter(kind) if is_ours else None
 
@@ -44,7 +44,10 @@ class Pydantic:
             self._from_python, self._to_python = kind.validate_python, kind.dump_python
 
     def encode(self, value: Any) -> bytes:
-        """pydantic does not check assignments, and writes some values that it reads differently. So this reads back."""
+        """Returns JSON that pydantic reads back as the same value, with aliases if possible. Raises if there is none.
+
+        pydantic does not check assignments, and it writes some values that it reads differently.
+        """
         # A subclass would come back without its class and its own fields. `Page(...)` can be a `Page[int]`.
         if self._model and type(value) not in (self._model, self._model.__pydantic_generic_metadata__["origin"]):
             raise expected(self._model.__name__, value).explained()
@@ -79,7 +82,7 @@ class Pydantic:
 
 
 def form(model: Any) -> Form:
-    """Of a model within another type."""
+    """Returns the form of a model that is a part of another type, such as `list[Model]`."""
     codec = Pydantic(model)
 
     def write(value: Any) -> Any:

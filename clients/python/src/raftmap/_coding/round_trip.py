@@ -1,4 +1,23 @@
-"""Finds what a value has lost on its way through pydantic's JSON. Two dumps would not show it: both lose the same."""
+"""Finds what a value would lose if pydantic wrote it as JSON and read it back.
+
+The invariant: a value is stored only if each of its parts comes back the same, or is changed by a validator of its
+model. Two dumps cannot show a loss, because both lose the same. So `difference` compares three objects, part by part:
+
+- `given` is the value that the program writes.
+- `read` is what pydantic reads from the JSON of `given`.
+- `validated` is what the validators make of `given` without JSON.
+
+For example, a model has the fields `name: str`, with a validator that strips spaces, and `price: float`. pydantic does
+not check assignments, so a program can set them to these values:
+
+    field   given              read                 validated            result
+    name    " tea "            "tea"                "tea"                allowed: the validator changes it
+    price   3                  3.0                  3.0                  allowed: the numbers are equal
+    price   9007199254740993   9007199254740992.0   9007199254740992.0   "['price'] would be rounded"
+
+In the last row, `validated` differs from `given`, too. But pydantic's own conversion to a float is no validator of the
+program, so it excuses nothing.
+"""
 
 import dataclasses
 from collections import deque
@@ -7,7 +26,7 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Any
 
-#: Instead of a validated value: the validators explain no difference.
+#: Stands for `validated` where that is unknown. Each difference between `given` and `read` then counts as a loss.
 UNCONVERTED = sentinel("UNCONVERTED")
 
 _SEQUENCES = (list, tuple, deque)
@@ -15,7 +34,7 @@ _SCALARS = frozenset({type(None), bool, int, float, str})
 
 
 def difference(given: Any, read: Any, validated: Any) -> str:
-    """The path and the kind of the first loss; empty if there is none. A part that the validators change may differ."""
+    """Describes the first loss, such as `['price'] would be rounded`. The result is empty if nothing is lost."""
     if type(given) in _SCALARS and type(read) is type(given) and given == read:
         return ""
     if (fields := _fields(given)) is not None:
@@ -36,19 +55,24 @@ def difference(given: Any, read: Any, validated: Any) -> str:
 
 
 def _is_rounded(given: Decimal, read: float) -> bool:
-    """pydantic converts a number to the nearest float. Any other result is that of a validator."""
+    """Whether `read` is the float nearest to `given`, but another number. Any other float comes from a validator.
+
+    `Decimal("0.1")` does not count as rounded, because its float prints as 0.1.
+    """
     return given.is_finite() and float(given) == read and given not in (Decimal(read), Decimal(repr(read)))
 
 
 def _of_instances(given: Any, fields: dict[str, Any], read: Any, validated: Any) -> str:
+    """Compares two models or dataclasses. `fields` are those of `given`."""
     if _class_of(given) is not _class_of(read):
         return _becomes(given, read)
     found = _fields(read) or {}
-    # `model_copy` takes any name.
+    # `model_copy(update=...)` accepts a misspelled name, which pydantic then does not write.
     unknown: set[str] = getattr(given, "model_fields_set", set()) - _declared(given).keys()
     if dropped := (unknown | fields.keys()) - found.keys() - _declared(given).keys():
         return f"[{min(dropped)!r}] would be dropped"
-    # A field that pydantic looks for under another name gets its default, with or without JSON.
+    # If pydantic expects a field under an alias, the field gets its default in both `read` and `validated`. No
+    # validator has made that change, so only the fields that pydantic has found are taken from `validated`.
     taken = getattr(read, "model_fields_set", found)
     converted = {name: value for name, value in (_fields(validated) or {}).items() if name in taken}
     return _of_parts({name: value for name, value in fields.items() if name in found}, found, converted)
@@ -67,7 +91,7 @@ def _declared(value: Any) -> Mapping[str, Any]:
 
 
 def _fields(value: Any) -> dict[str, Any] | None:
-    """Those of a model or a dataclass, without private and excluded ones. `None` for other values."""
+    """Returns the fields that pydantic should write of a model or a dataclass, and `None` for any other value."""
     if hasattr(type(value), "model_dump_json"):
         fields = {name: each for name, each in vars(value).items() if name in _declared(value)}
         fields |= value.model_extra or {}
@@ -82,22 +106,25 @@ def _fields(value: Any) -> dict[str, Any] | None:
 
 
 def _class_of(value: Any) -> Any:
-    """`Page(...)` can come back as a `Page[int]`."""
+    """Returns the class without its type arguments, because a generic `Page(...)` can come back as a `Page[int]`."""
     return getattr(value, "__pydantic_generic_metadata__", {}).get("origin") or type(value)
 
 
 def _is_same(one: Any, other: Any) -> bool:
     kind: Any = type(one)
     is_same_class = kind is type(other)
-    # Some classes with a serializer of their own cannot be compared.
+    # A class without `__eq__` compares by identity, so its copy would always differ. Enum members are never copied.
     if is_same_class and kind.__eq__ is object.__eq__ and not hasattr(kind, "__members__"):
         return True
     if isinstance(one, datetime) and isinstance(other, datetime) and one.tzinfo and other.tzinfo:
-        # A time of an hour that daylight saving repeats or skips equals no time of another zone.
+        # If daylight saving repeats or skips 2:30, Python finds that time unequal to every time of another zone.
+        # JSON keeps only the offset, so this compares the instants.
         return not one - other
     try:
+        # NaN is the only value that differs from itself.
         return bool(one == other or (one != one and other != other))
     except TypeError, ValueError:
+        # The comparison of arrays, for example, has no truth value.
         return is_same_class
 
 

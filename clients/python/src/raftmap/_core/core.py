@@ -1,6 +1,9 @@
-"""What happens between a call and its result: the attempts.
+"""What happens between a call and its result: the attempts. Both clients share this code, and its `Io` does the waiting.
 
-Both clients share this code. How it waits is up to its `Io`.
+The invariant: a write is applied at most once, and fails with `NotApplied` only if no attempt can have been applied.
+For example, a put goes to server 1 as write 4 of session 7, and the connection breaks. The client sends it to server 2,
+again as write 4. If the first attempt was applied, server 2 returns its result. If no server responds until the
+timeout, or the servers have forgotten session 7, the call raises `OutcomeUnknown`.
 """
 
 import json
@@ -73,7 +76,7 @@ class Core:
 
     @property
     def timeout(self) -> float:
-        """Of a call that has none of its own."""
+        """The timeout of a call that has none of its own."""
         return self._settings.timeout
 
     def of_map(self, name: str) -> Core:
@@ -117,7 +120,7 @@ class Core:
             self._admission.leave()
 
     async def read_anew[T](self, attempt: Callable[[], AbstractContextManager[Call[T]]], timeout: float | None) -> T:
-        """The same for a read whose attempts differ. Each runs within the context that provides its call."""
+        """Like `call`, for a read whose attempts differ. Each runs within the context that provides its call."""
         run = await self._begin(timeout, is_write=False)
         try:
             while True:
@@ -130,13 +133,13 @@ class Core:
             self._admission.leave()
 
     async def call_at_once[T](self, call: Call[T], timeout: float | None = None) -> T:
-        """The same for a call that cannot wait for admission: a lock would be lost meanwhile."""
+        """Like `call`, but without admission. A lock, for example, could be lost while its renewal waits for that."""
         check_seconds("timeout", timeout)
         run = self._run(timeout, is_write=call.is_write)
         return await (self._write(call, run, self._sessions) if call.is_write else self._read(call, run))
 
     async def call_apart[T](self, call: Call[T]) -> T:
-        """The same for a write that other writes wait for, so it cannot share their session either."""
+        """Like `call_at_once`, for a write that other writes wait for. It cannot share their session either."""
         with self._waiting_sessions.one() as sessions:
             return await self._write(call, self._run(None, is_write=True), sessions)
 
@@ -159,7 +162,7 @@ class Core:
                 finally:
                     self._waiting_places.leave()
             else:
-                # So many others wait that this one only looks now and then.
+                # All places to wait at a server are taken, so this transaction only checks its conditions once.
                 committed = await self.call(call, timeout)
             left = until - self._io.uptime()
             if committed.succeeded or left <= 0:
@@ -281,7 +284,7 @@ class Core:
 
     def _wait(self, run: Run) -> float:
         """How long an attempt that begins now may wait at its server."""
-        # If an earlier one was applied, a server tells its result only after the wait. Without a wait, it does at once.
+        # If an earlier attempt was applied, a server would return its result only after the wait, so there is none.
         return 0.0 if run.maybe_applied else max(0.0, run.waits_until - self._io.now())
 
     async def _open_session(self, sessions: Sessions, run: Run) -> Session:
@@ -376,8 +379,8 @@ class Core:
         self._admission.responded()
 
     def _blame(self, server: Server, failed: Failed, run: Run) -> None:
-        # That the time of the call is over says nothing about the server. But calls with short timeouts must not all
-        # be spent on a learned address.
+        # A server is not at fault if the call has run out of time. An address that has never responded is blamed
+        # anyway, because calls with short timeouts would otherwise all be spent on it.
         if self._io.now() < run.deadline or server.may_lead_nowhere:
             self._cluster.failed(server, failed, self._io.uptime())
 

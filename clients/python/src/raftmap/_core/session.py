@@ -1,4 +1,10 @@
-"""A session, which makes it safe to send a write again (Raft dissertation, section 6.3)."""
+"""A session, which makes it safe to send a write again (Raft dissertation, section 6.3).
+
+The invariant: all attempts of a write carry the same sequence number, and the servers keep the result of each write
+that is not finished. For example, a session has room for 3 results. Writes 1, 2 and 3 begin, and 2 and 3 finish. The
+servers still keep all three, so the next write needs another session. If 1 finishes first, the next write is 4, and
+tells the servers to discard the results below 4.
+"""
 
 import json
 import threading
@@ -9,8 +15,7 @@ from .._runtime.io import Gate, Io
 
 
 class Session:
-    """The writes of a session. The servers store their results from the lowest write that is not finished, so the
-    limit is not how many run at once, but how far they are apart."""
+    """Numbers the writes of one session. `room` limits how far apart they are, not how many run at once."""
 
     def __init__(self, session_id: str, room: int) -> None:
         self._id, self._room = json.dumps(session_id).encode(), max(1, room)
@@ -57,7 +62,7 @@ class Sessions:
 
 
 class WaitingSessions:
-    """Sessions for transactions that wait, each for one at a time: other writes of its session would wait for it."""
+    """Gives each waiting transaction a session of its own, because the later writes of a session would wait for it."""
 
     def __init__(self, io: Io) -> None:
         self._io = io

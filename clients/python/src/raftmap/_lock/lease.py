@@ -1,4 +1,9 @@
-"""For how long a lock is held, as far as its holder can know."""
+"""For how long a lock is held, as far as its holder can know.
+
+The invariant: the holder counts a lock as lost before the servers can give it to another program. For example, a lock
+with a `ttl` of 15 s is taken by a request that is sent at second 0. The holder renews it at second 5. If no renewal has
+succeeded by second 10, it counts the lock as lost. The key expires at second 15 at the earliest.
+"""
 
 import math
 
@@ -11,8 +16,7 @@ RENEWALS = 3
 
 
 class Lease:
-    """A lock that was taken. It counts as lost once two thirds of its life have passed since the last renewal was sent.
-    Others can have it only later. Threads can share a lease. All its times are those of `Io.uptime`."""
+    """A lock that was taken. Threads can share it. All its times are those of `Io.uptime`."""
 
     def __init__(self, io: Io, token: int, ttl: float, sent: float) -> None:
         """`sent` is when the request was sent that took the lock."""
@@ -57,7 +61,7 @@ class Lease:
         return self.is_lost and not self._is_loss_reported
 
     def renewed(self, sent: float) -> None:
-        """A renewal has succeeded that was sent then. If it took too long, the lock is lost all the same."""
+        """Notes the success of a renewal that was sent at `sent`. If it took too long, the lock is lost anyway."""
         if not self.is_lost:
             self._sent = sent
 
@@ -68,7 +72,7 @@ class Lease:
         self._ended.set()
 
     def release(self) -> None:
-        """From now on it cannot be lost any more. What was lost before stays so."""
+        """A released lock can no longer be lost. If it was lost before, it stays lost."""
         self._is_lost = self.is_lost
         self.is_released = True
         self._ended.set()

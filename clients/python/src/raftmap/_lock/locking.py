@@ -34,7 +34,7 @@ from .._types import (
 from .fence import LockFence
 from .lease import RENEWALS, Lease
 
-#: Seconds until a renewal that failed is repeated. What cannot be retried may be possible in a moment.
+#: Seconds until a failed renewal is repeated. Even a final error may be gone by then.
 RETRY_PAUSE = 0.2
 #: Seconds to give back a lock that was perhaps taken. If nobody can be reached, it expires.
 UNDO_TIMEOUT = 2.0
@@ -109,14 +109,14 @@ class Locking:
         left = 0.0
         while True:
             sent = self._io.uptime()
-            # A value that was given can also be that of somebody else, who has the lock.
+            # Only a random value proves that the key is ours. Another holder may use the same given one.
             ours = has_value(self.key, value) if self._value is None else None
             try:
                 taken = await core().transact(take, left, None)
                 if taken.succeeded:
                     token, ours = taken.revision, has_revision(self.key, taken.revision)
                     if self._io.uptime() - sent >= self._ttl / RENEWALS:
-                        # It was taken at some moment since then. From now on, its age is known.
+                        # The lock was taken at an unknown moment of a long request. A renewal makes its age known.
                         sent = self._io.uptime()
                         taken = await core().call_at_once(self._renewal(token))
                 if taken.succeeded:
@@ -131,7 +131,7 @@ class Locking:
                 raise NotFree(f"{name!r} was not free within {self._wait:g} s", code="DEADLINE")
 
     async def _undo(self, core: Callable[[], Core], ours: Condition | None) -> None:
-        """Deletes the key if it is ours: what was perhaps taken must not stand in the way of others."""
+        """Deletes the key if it is ours. An interrupted call may have taken the lock, which would block others."""
         if ours:
             with suppress(RaftmapError, ClientClosed):
                 await core().call_at_once(calls.transact([ours], [delete(self.key)]), UNDO_TIMEOUT)

@@ -195,7 +195,7 @@ class Connection:
         self._flush()
 
     def drop(self, exchange: Exchange[Connection]) -> None:
-        """The same for a loop. The garbage collector can close one while its thread holds the lock."""
+        """Like `end`, for a loop. The garbage collector can close one while its thread holds the lock."""
         if exchange.id not in self._exchanges:
             return
         if self.lock.acquire(timeout=DROP_TIMEOUT):
@@ -223,9 +223,9 @@ class Connection:
         return self._received_at < time
 
     def doubt(self, began: float) -> None:
-        """A request that began then got no response in time. If nothing else came, it takes no more requests.
+        """A request from `began` has timed out. If nothing has arrived since, the connection takes no more requests.
 
-        The request may merely have had little time, so another call keeps its turn.
+        The request may merely have had little time. So the connection stays open while another call has a turn on it.
         """
         with self.lock:
             if self._received_at <= began:

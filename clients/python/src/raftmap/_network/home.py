@@ -1,5 +1,9 @@
 """The cluster that a client stays with. Pure: no clock and no sockets.
 
+The invariant: the client sends requests only to the first cluster that one of its given addresses leads to. For
+example, the given address a reports the identity 1, and names b as a member. If b reports the identity 2, it gets no
+requests. If the cluster at a is later restored, and reports 3, calls fail until a server reports 1 again.
+
 All three clients are tested with the cases in `crates/client/tests/affinity.json`.
 """
 
@@ -11,7 +15,7 @@ from typing import NamedTuple
 from .._protocol.retry import HEADER
 from .._runtime.forks import renew_in_children
 
-#: Instead of an identity: the cluster's feature level is too low for one; the server cannot tell yet.
+#: These stand for an identity if the response has none, and if the server cannot tell it yet.
 ABSENT, UNKNOWN = "", "unknown"
 
 

@@ -175,7 +175,7 @@ class Network:
         return _content(server, status, response)
 
     async def _request_in_batch(self, server: Server, method: str, body: bytes, deadline: float, extra: float) -> Any:
-        """The same, in one message with the other requests of this iteration of the event loop."""
+        """Like `request`, but in one message with the other requests of this iteration of the event loop."""
         batch = self._batches.get(server)
         if not (batch and batch.has_room):
             connection = await self.connect(server, deadline, extra)

@@ -1,4 +1,8 @@
-"""A scan that runs at one server."""
+"""A scan that runs at one server.
+
+All its pages are from one revision. In a paced scan, the reader asks for each page, and the pages grow: 4 KiB, 32 KiB,
+256 KiB, and then 1 MiB each. So a loop that ends after one entry costs about as much as a get.
+"""
 
 from collections import deque
 

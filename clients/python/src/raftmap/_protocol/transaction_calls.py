@@ -77,13 +77,13 @@ class Snapshot(NamedTuple):
 
 
 def get_in_map(name: str, keys: Collection[bytes]) -> Call[Snapshot]:
-    """For the `Core` of that map."""
+    """The `Core` of that map must send this call."""
     places = [(name, key) for key in keys]
     return Call("Map/Get", _keys(keys), partial(_snapshot, places), response=None if keys else {})
 
 
 def entries_in_map(name: str, keys: Collection[bytes]) -> Call[Found]:
-    """The same without the revision and the time."""
+    """Like `get_in_map`, without the revision and the time."""
     places = [(name, key) for key in keys]
     return Call("Map/Get", _keys(keys), partial(_found, places), response=None if keys else {})
 
@@ -120,7 +120,7 @@ def take(turn: int, read: Iterable[Place], written: Iterable[Place], spans: Iter
 
 
 def page(query: Query, keys: int, keys_only: bool) -> Call[Page]:
-    """For the `Core` of that map."""
+    """The `Core` of that map must send this call."""
 
     def read(response: Message) -> Page:
         entries = [entry for each in response.get("entries", []) if (entry := messages.entry(each))]
@@ -157,7 +157,7 @@ def _found(places: Collection[Place], response: Message) -> Found:
 
 
 def replace(found: Found, writes: Mapping[Place, Write]) -> Call[Found | None]:
-    """The same as `commit`, for the `Core` of the only map. After a conflict, it returns the current entries."""
+    """Like `commit`, for the `Core` of the only map. After a conflict, it returns the current entries."""
     (changes,) = _changes(found, writes).values()
     request = b'{%s,"otherwise":[%s]}' % (changes, b",".join([_GET % _base64(key) for _, key in found]))
     return Call(

@@ -1,4 +1,10 @@
-"""One run of a transaction's function: the keys and ranges as it sees them, and what it wants to write."""
+"""One run of a transaction's function: the keys and ranges as it sees them, and what it wants to write.
+
+The invariant: the function sees the stored entries of one revision, with its own writes on top. Nothing is sent before
+the commit. For example, the key a holds 5, and the function adds 2 to it. The attempt notes only the amount, so the
+commit has no condition on a. If the function then reads a, the attempt fetches the 5 and returns 7. The commit now sets
+a to 7, provided that a is unchanged.
+"""
 
 from collections.abc import AsyncIterator, Iterable
 from typing import Any
@@ -47,7 +53,7 @@ class Attempt:
         return [self._slot(coding, place, key, self.reads.found.get(place)) for place, key in places]
 
     def value(self, coding: Coding[Any, Any], slot: Slot) -> Any:
-        """Of a key that exists. Each read returns the same object."""
+        """Returns the value of a key that exists. Each read returns the same object."""
         return self.slots.value(coding, slot)
 
     def put(self, coding: Coding[Any, Any], key: Any, value: Any, ttl_ms: int, *, replaces: bool = False) -> None:
@@ -91,7 +97,7 @@ class Attempt:
             rest, size = listing.rest, min(size * PAGE_GROWTH, PAGE_KEYS_MAX)
 
     def exists(self, place: Place) -> bool:
-        """Of a key that a page has. The function may have deleted it since."""
+        """Whether a key of a page still exists. The function may have deleted it since."""
         self.reads.check()
         return place not in self.slots or self.slots[place].exists
 
@@ -147,7 +153,11 @@ class Attempt:
         return writes
 
     def named_by(self, writes: dict[Place, Write]) -> Found:
-        """The keys that a commit has conditions for. Of those in ranges, only the ones whose expiry it keeps."""
+        """Returns the keys for which a commit needs conditions.
+
+        The condition of a range covers its keys, but not their expiry. So a listed key is included if a write keeps
+        its expiry.
+        """
         if not self._listed:
             return self.reads.found
         kept = (write.moved_from or place for place, write in writes.items() if write.keeps_expiry)
@@ -157,7 +167,7 @@ class Attempt:
         return self.reads.found.get(place) or self._listed.get(place)
 
     def _slot(self, coding: Coding[Any, Any], place: Place, key: Any, entry: Entry | None) -> Slot:
-        """Turns an addition into a read and a set."""
+        """Returns the slot of a key. If it creates one, an earlier addition to the key becomes a read and a set."""
         if place not in self.slots:
             stored = entry.value if entry else None
             if place in self._additions:

@@ -1,4 +1,9 @@
-"""Refuses a function that moves a copy of a value, because a copy lacks the fields that its type does not know."""
+"""Refuses a function that moves a copy of a value, because a copy lacks the fields that its type does not know.
+
+For example, the key a holds `{"count": 1, "color": "red"}`, and the type knows only `count`. A function that deletes a,
+and sets the new key b to `Item(count=1)`, would lose the color. If it sets b to the object that it has read from a, the
+color moves along.
+"""
 
 from collections.abc import Sequence
 from typing import Any, NamedTuple

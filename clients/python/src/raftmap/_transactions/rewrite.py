@@ -66,7 +66,7 @@ class Rewrite:
         return succeeded
 
     async def confirm(self) -> bool:
-        """The same without a write."""
+        """Like `commit`, without a write."""
         before, self._found, self.needs_read = self._found, {}, True
         self._found = await self._get(None)
         return self._found == before

@@ -1,7 +1,13 @@
 """`update`: the calls of one client that wait for the same key share a read and a commit.
 
-The first caller drives a batch. As soon as it would work for others, it hands the batch to a thread or task of its own,
-so that no caller's cancellation fails the others.
+The invariant: a caller gets its result only after the commit that includes its change, and no caller's failure or
+cancellation fails another.
+
+For example, a key holds 5, and the callers A, B and C each add 1. Their batch reads 5 once. The function of A returns
+6, that of B raises, and that of C gets 6 and returns 7. One commit writes 7. Then A gets 6, B its error, and C 7. After
+a conflict, all three functions run again, because each has seen a value that is outdated.
+
+The first caller drives the batch. As soon as it would work for others, it passes the batch to a new thread or task.
 """
 
 import math
@@ -26,7 +32,7 @@ CALLERS_MAX, FUNCTIONS_SECONDS = 1024, 0.05
 #: Seconds that a caller waits beyond its timeout for the error of the read, which says more than its own.
 GRACE = 0.05
 
-#: From the stored value, if any: the result of the call, and the value to store.
+#: Gets the stored value, if any. Returns the result of the call, and the value to store.
 type Change = Callable[[bytes | None], tuple[Any, bytes]]
 
 
@@ -96,11 +102,11 @@ class Batch:
         #: Whether a caller has come since the read began, so that the value may be too old for it.
         self._has_latecomer = False
         self._callers_max = CALLERS_MAX
-        #: Of the next commit: its callers, what they have made of the key, and until when more functions start.
+        #: The callers of the next commit, and the value after their functions. No function starts after `_full_at`.
         self._ran: list[Caller] = []
         self._value: bytes | None = None
         self._ttl_ms, self._full_at = 0, 0.0
-        #: With threads: the caller whose function runs, and what the last one sets.
+        #: Only with threads: the caller whose function runs, and the flag that is set when the last one has run.
         self._called: Caller | None = None
         self._all_ran: Flag | None = None
         if may_queue:
@@ -208,14 +214,14 @@ class Batch:
         return True
 
     def _dismiss(self) -> None:
-        """Those that wait start over."""
+        """Sends the waiting callers away, so that they join or form another batch."""
         with self._lock:
             self._close()
             while self._waiting:
                 self._waiting.popitem(last=False)[0].become(State.OUT)
 
     def _abort(self, owner: Caller | None, error: BaseException) -> None:
-        """The driver was cancelled."""
+        """Ends the calls that depend on a driver that was cancelled or has failed."""
         if owner:
             return self.remove(owner)
         # Its event loop may be closed.
@@ -266,7 +272,7 @@ class Batch:
         with self._lock:
             all_ran = self._all_ran = self._io.flag()
             self._call_next()
-        # Those that have run do not wait for a slow function. It starts over, and is then the first of its commit.
+        # Callers whose functions have run do not wait for a slow one. That one starts over, as the first of its commit.
         await all_ran.wait(self._timeout / 4)
         if self._called and not self._ran:
             self._wake_first()

@@ -39,7 +39,7 @@ class Slot:
         return self.stored is not None
 
     def current(self) -> bytes | None:
-        """With the changes in place."""
+        """Returns the bytes of the key, with the changes that the function has made in place."""
         if not (self.owned and (changed := self.owned.change()) is not None):
             return self.stored
         # A fingerprint is text only if the value cannot be written, and then `value` says why.
@@ -52,12 +52,12 @@ class Tracked:
 
     def __init__(self, value: Any, coding: Coding[Any, Any]) -> None:
         self.value, self.coding = value, coding
-        #: As it was at its last read or set. `None`: its changes are of no interest.
+        #: The fingerprint at the last read or set. `None`: changes of the object do not matter.
         self.fingerprint: bytes | str | None = None
-        #: If a read has returned it: from where, and with which unknown fields.
+        #: If a read has returned the object: its slot, and the stored value with its unknown fields.
         self.home: Slot | None = None
         self.original: Original | None = None
-        #: Where it was last set, apart from its home.
+        #: The slot to which the object was last set, apart from its home.
         self.target: Slot | None = None
         self.has_several_targets = False
 
@@ -86,7 +86,7 @@ class Slots(dict[Place, Slot]):
         self._removed: list[tuple[Place, Slot]] = []
 
     def value(self, coding: Coding[Any, Any], slot: Slot) -> Any:
-        """Of a key that exists. Each read returns the same object."""
+        """Returns the value of a key that exists. Each read returns the same object."""
         self._use(coding, slot)
         if slot.given and not slot.given.has_several_targets and self._has_late_change(slot):
             self._store_late_change(slot, slot.given)
@@ -125,7 +125,8 @@ class Slots(dict[Place, Slot]):
             return
         if origin and origin.home:
             origin.home.was_carried = True
-        # Its changes so far were meant for this key. Later ones are meant for its new key, as after a swap.
+        # The key's earlier object may have been set to another key, as in a swap. Its changes so far were meant for this
+        # key, so they must not reach the other one.
         if slot.owned and (given := self._given.get(id(slot.owned.value))) and given.has_changed():
             given.fingerprint = None
         slot.owned = slot.given = None
@@ -140,7 +141,7 @@ class Slots(dict[Place, Slot]):
         self._discard(place, Slot(coding, key, None, 0))
 
     def move(self, source: Coding[Any, Any], key: Any, target: Coding[Any, Any], target_key: Any) -> None:
-        """Of a key that exists."""
+        """`key` must exist."""
         place, target_place = (source.name, source.key(key)), (target.name, target.key(target_key))
         slot = self[place]
         assert slot.stored is not None

@@ -1,10 +1,15 @@
 """`client.transact(function)`: runs the function until its writes are committed. Both clients share this code.
 
-The first attempt is optimistic. After a conflict, the call queues behind those calls of the client that collide with
-it. After further ones, it asks the leader for a turn.
+The invariant: the writes of one run are committed only if all that this run has read is still unchanged. For example, a
+function adds 1 to a busy key:
 
-An attempt also queues, instead of committing, if it would change a key that a queued call reads. Reading is no reason
-for that: calls that all read one key would keep each other in its queue forever. Additions read nothing, so they
+1. It reads the key at revision 10. Another client writes it at 11, so the commit fails.
+2. The call queues behind those calls of its own client that collide with it, and reads revision 11. Another client
+   writes at 12, so the commit fails again.
+3. The call asks the leader for a turn, and reads revision 12. Other writes now wait, so the commit succeeds.
+
+A call also queues, instead of committing, if it would change a key that a queued call reads. A call that only reads the
+key does not: calls that all read one key would keep each other in its queue forever. Additions read nothing, so they
 neither yield nor queue.
 """
 
@@ -55,7 +60,7 @@ class Transact:
         self._written: set[Place] = set()
         self._added: set[Place] = set()
         self._asked: dict[Span, None] = {}
-        #: For messages.
+        #: The keys as the program wrote them, for error messages.
         self._names: dict[Place, object] = {}
         self._revisions = Revisions()
 
@@ -77,7 +82,7 @@ class Transact:
                         return result
                 except Conflict:
                     if not isinstance(reads.doom, Conflict):
-                        # It is that of a transaction around this one.
+                        # The conflict belongs to a transaction around this one.
                         raise
                     self._conflicts += 1
                     # The function was interrupted, so a value may be half changed and impossible to encode.

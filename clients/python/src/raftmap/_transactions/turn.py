@@ -1,4 +1,9 @@
-"""A call's turn at the leader, during which other writes to its keys wait. So a slow function does not starve."""
+"""A call's turn at the leader, during which other writes to its keys wait. So a slow function does not starve.
+
+The invariant: each turn that may have begun is ended, by a commit or by a release. The client chooses the ID, so it can
+end a turn whose response it has never seen. For example, the response to the request for turn 17 is lost. The client
+releases 17 in the background, and asks for turn 42. Its commit names 42, and so ends that one.
+"""
 
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
@@ -53,7 +58,7 @@ class Turn:
 
     @contextmanager
     def _attempt(self, read: Set[Place], written: Set[Place], spans: Sequence[Span]) -> Iterator[Call[Snapshot]]:
-        """Each has its own ID, because the release of one that has failed may arrive after the next."""
+        """Each attempt has its own ID, because the release of a failed one may arrive after the next attempt."""
         # Not from `random`, which several processes may have seeded alike.
         turn = secrets.randbits(64) or 1
         try:
@@ -74,7 +79,7 @@ class Turn:
             self.io.spawn(self._release(turn))
 
     async def read[T](self, core: Core, call: Call[T], timeout: float | None) -> T:
-        """Writes that wait for this turn may occupy all places of the client, so its requests need none."""
+        """In a turn, a read needs no admission: the writes that wait for the turn may occupy all places."""
         return await (core.call_at_once if self.id and call.response is None else core.call)(call, timeout)
 
     async def commit(self, found: Found, writes: Mapping[Place, Write], ranges: Sequence[RangeCondition] = ()) -> bool:

@@ -1,4 +1,10 @@
-"""What a watcher knows, and where it continues after a break. Pure: no clock and no sockets."""
+"""What a watcher knows, and where it continues after a break. Pure: no clock and no sockets.
+
+The invariant: the program gets only complete batches, so it misses no change up to `revision`. For example, a watch is
+at revision 7, and the changes up to 9 need two messages. The first is held back. If its server then fails, the next one
+is asked to continue after 7, from the place that the message named. With the second message, the program gets the
+changes of both, and `revision` becomes 9.
+"""
 
 from .._protocol import messages
 from .._protocol.calls import Message

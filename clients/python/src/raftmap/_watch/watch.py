@@ -18,8 +18,8 @@ from .._runtime.clock import uptime
 from .._types import Changes
 from .resume import Resume
 
-#: Seconds that a server waits for a change before it says that there is none. One that says nothing is left two seconds
-#: later (`attempt_timeout`).
+#: Seconds that a server waits for a change before it responds that there is none. If it does not respond, the watch
+#: moves to another server after a further `attempt_timeout`.
 WAIT = 3.0
 
 
@@ -78,7 +78,7 @@ class Watching:
         return changes
 
     async def _next_page(self, wait: float) -> Changes | None:
-        """The same, but it also returns a server's confirmation that nothing has changed for `wait` seconds."""
+        """Like `_next`, but also returns a server's confirmation that nothing has changed for `wait` seconds."""
         while not self._poll.has_ended:
             try:
                 core = self._core()
