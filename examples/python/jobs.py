@@ -8,11 +8,12 @@ import random
 import threading
 import time
 import uuid
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 
-from raftmap import Client, Entry, absent, add, delete, get, has_revision, put
+from raftmap import Client, Entry, absent, add, delete, has_revision, put
 
-#: How many jobs a consumer looks at. Consumers that all want the first one would take turns.
+#: How many jobs a consumer looks at. Consumers that all want the first one would all process it.
 WINDOW = 128
 
 
@@ -30,8 +31,11 @@ class Queue:
         number = int(counted.results[0].entry.value_text)
         self._client.transact([absent(self._key(number))], [put(self._key(number), job)])
 
-    def pop(self) -> Entry:
-        """Removes a job, and returns it. Waits for one if there is none.
+    def process_next[T](self, process: Callable[[str], T]) -> T:
+        """Waits for a job, processes it, removes it, and returns the result.
+
+        The job stays in the queue until it is processed, so a consumer that fails loses none. Two consumers can process
+        the same job, so `process` must be safe to repeat. Only the one that removes the job returns its result.
 
         A single consumer gets the jobs in order. With others, it takes any of the first ones.
         """
@@ -39,16 +43,16 @@ class Queue:
             if not self._seen:
                 self._look()
             job = self._seen.pop(random.randrange(len(self._seen)) if self._has_rivals else 0)
-            popped = self._client.transact([has_revision(job.key, job.revision)], [get(job.key), delete(job.key)])
-            if popped.succeeded:
-                return popped.entries[0]
-            # Another consumer has it, and probably others of these.
+            result = process(job.value_text)
+            if self._client.transact([has_revision(job.key, job.revision)], [delete(job.key)]).succeeded:
+                return result
+            # Another consumer has finished it, and probably others of these.
             self._has_rivals, self._seen = True, []
 
     def _look(self) -> None:
         """Finds the first jobs. The next ones are taken from these, without another scan."""
         while True:
-            found = self._client.scan(f"{self._prefix}/", limit=WINDOW, keys_only=True)
+            found = self._client.scan(f"{self._prefix}/", limit=WINDOW)
             self._seen = list(found)
             if self._seen:
                 return
@@ -59,17 +63,17 @@ class Queue:
 
 
 def measure(client: Client, consumers: int, count: int) -> float:
-    """How many jobs a second so many consumers take. Each job must be received once."""
+    """How many jobs a second so many consumers take. Each job must be finished once."""
     prefix = f"jobs-{uuid.uuid4().hex[:8]}"
     with ThreadPoolExecutor(16) as producers:
         list(producers.map(Queue(client, prefix).push, map(str, range(count))))
-    received: list[str] = []
+    finished: list[int] = []
     left = threading.Semaphore(count)
 
     def consume() -> None:
         queue = Queue(client, prefix)
         while left.acquire(blocking=False):
-            received.append(queue.pop().value_text)
+            finished.append(queue.process_next(int))
 
     threads = [threading.Thread(target=consume) for _ in range(consumers)]
     began = time.monotonic()
@@ -79,9 +83,9 @@ def measure(client: Client, consumers: int, count: int) -> float:
         thread.join()
     seconds = time.monotonic() - began
     client.delete(f"{prefix}.last")
-    if sorted(received, key=int) != [str(number) for number in range(count)]:
+    if sorted(finished) != list(range(count)):
         raise SystemExit(
-            f"{count} jobs were pushed, and {len(received)} received, {len(set(received))} of them different"
+            f"{count} jobs were pushed, and {len(finished)} finished, {len(set(finished))} of them different"
         )
     return count / seconds
 
