@@ -17,6 +17,7 @@ from servers import PATIENCE, Servers, until
 
 from raftmap import AsyncClient, Client, NotApplied, OutcomeUnknown
 from raftmap._coding.coding import Coding
+from raftmap._core.key_queues import Ticket
 from raftmap._runtime.blocking import run
 from raftmap._typed.typed_calls import TypedCalls
 
@@ -189,6 +190,29 @@ def test_conflicts_end_with_the_timeout() -> None:
         update(server)
     asked = [name for name, _ in server.requests if name not in ("Members", "OpenSession")]
     assert asked[:7] == ["Get", "Txn", "Txn", "Take", "Commit", "Take", "Commit"]
+
+
+def test_a_transaction_of_a_map_needs_no_read_after_its_first_conflict() -> None:
+    responses = iter([{"revision": "5", "results": [{"entry": {"key": "YQ==", "value": "Nw==", "revision": "4"}}]}])
+    server = FakeServer(Get=FOUND, Txn=lambda _: next(responses, WRITTEN))
+    client = core(FakeIo({"a:1": server}), "a:1")
+    calls = TypedCalls(lambda: client, Coding("stock", str, int))
+    assert run(calls.transact(["a"], lambda found: found.pop("a"), None)) == 7
+    assert [name for name, _ in server.requests if name not in ("Members", "OpenSession")] == ["Get", "Txn", "Txn"]
+
+
+def test_the_timeout_of_a_transaction_of_a_map_begins_after_its_wait_in_the_queue() -> None:
+    io = FakeIo({"a:1": FakeServer(Get=FOUND, Txn=WRITTEN)})
+    client, earlier = core(io, "a:1"), Ticket(written=[("stock", b"a")])
+    run(client.key_queues.wait(earlier, 10))
+    io.after(8, lambda: client.key_queues.leave(earlier))
+
+    def pop_slowly(found: dict[str, int]) -> int:
+        io.run(8)
+        return found.pop("a")
+
+    assert run(TypedCalls(lambda: client, Coding("stock", str, int)).transact(["a"], pop_slowly, None)) == 1
+    assert io.time == pytest.approx(16)
 
 
 def test_an_unknown_outcome_is_no_conflict() -> None:

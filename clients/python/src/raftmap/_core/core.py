@@ -1,4 +1,4 @@
-"""What happens between a call and its result: the attempts. Both clients share this code, and its `Io` does the waiting.
+"""What happens between a call and its result: the attempts. Both clients share this code, with their own `Io`.
 
 The invariant: a write is applied at most once, and fails with `NotApplied` only if no attempt can have been applied.
 For example, a put goes to server 1 as write 4 of session 7, and the connection breaks. The client sends it to server 2,

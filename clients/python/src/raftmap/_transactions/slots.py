@@ -125,8 +125,8 @@ class Slots(dict[Place, Slot]):
             return
         if origin and origin.home:
             origin.home.was_carried = True
-        # The key's earlier object may have been set to another key, as in a swap. Its changes so far were meant for this
-        # key, so they must not reach the other one.
+        # The key's earlier object may have been set to another key, as in a swap. Its changes so far were meant for
+        # this key, so they must not reach the other one.
         if slot.owned and (given := self._given.get(id(slot.owned.value))) and given.has_changed():
             given.fingerprint = None
         slot.owned = slot.given = None
