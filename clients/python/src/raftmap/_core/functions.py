@@ -120,7 +120,7 @@ def check_result[T](
     function: object, result: T, why: str = "it can run several times, and other updates wait for it"
 ) -> T:
     """Refuses the result of a function whose body has not run."""
-    if type(result) in (int, str, dict, list):
+    if result is None or type(result) in (int, str, dict, list):
         return result
     if inspect.isasyncgen(result) or (inspect.isgenerator(result) and inspect.isgeneratorfunction(function)):
         raise TypeError("the function must not be a generator: it would run after the commit")

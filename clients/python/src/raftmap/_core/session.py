@@ -20,11 +20,12 @@ class Session:
     def __init__(self, session_id: str, room: int) -> None:
         self._id, self._room = json.dumps(session_id).encode(), max(1, room)
         self._next = 1
-        self._unfinished: set[int] = set()
+        #: In rising order.
+        self._unfinished: dict[int, None] = {}
         self._lock = threading.Lock()
 
     def _lowest(self) -> int:
-        return min(self._unfinished, default=self._next)
+        return next(iter(self._unfinished), self._next)
 
     def begin(self) -> int | None:
         """The sequence of a new write; `None` if the session is full."""
@@ -33,7 +34,7 @@ class Session:
                 return None
             sequence = self._next
             self._next += 1
-            self._unfinished.add(sequence)
+            self._unfinished[sequence] = None
             return sequence
 
     def tag(self, sequence: int) -> bytes:
@@ -45,7 +46,7 @@ class Session:
     def end(self, sequence: int) -> None:
         """The result, whatever it was, is not needed any more."""
         with self._lock:
-            self._unfinished.discard(sequence)
+            self._unfinished.pop(sequence, None)
 
 
 class Sessions:

@@ -50,16 +50,17 @@ class Slot:
 class Tracked:
     """An object that the function has read or set."""
 
+    #: The fingerprint at the last read or set. `None`: changes of the object do not matter.
+    fingerprint: bytes | str | None = None
+    #: If a read has returned the object: its slot, and the stored value with its unknown fields.
+    home: Slot | None = None
+    original: Original | None = None
+    #: The slot to which the object was last set, apart from its home.
+    target: Slot | None = None
+    has_several_targets = False
+
     def __init__(self, value: Any, coding: Coding[Any, Any]) -> None:
         self.value, self.coding = value, coding
-        #: The fingerprint at the last read or set. `None`: changes of the object do not matter.
-        self.fingerprint: bytes | str | None = None
-        #: If a read has returned the object: its slot, and the stored value with its unknown fields.
-        self.home: Slot | None = None
-        self.original: Original | None = None
-        #: The slot to which the object was last set, apart from its home.
-        self.target: Slot | None = None
-        self.has_several_targets = False
 
     @property
     def is_owned(self) -> bool:
