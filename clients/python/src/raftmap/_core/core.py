@@ -12,6 +12,7 @@ import random
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractContextManager
 from copy import copy
+from functools import partial
 from typing import Any
 
 from .._arguments import check_seconds
@@ -121,16 +122,12 @@ class Core:
 
     async def read_anew[T](self, attempt: Callable[[], AbstractContextManager[Call[T]]], timeout: float | None) -> T:
         """Like `call`, for a read whose attempts differ. Each runs within the context that provides its call."""
-        run = await self._begin(timeout, is_write=False)
-        try:
-            while True:
-                try:
-                    with attempt() as call:
-                        return await self._attempt(call, call.request, run)
-                except Failed as failed:
-                    await self._follow(failed, run)
-        finally:
-            self._admission.leave()
+
+        async def once(run: Run) -> T:
+            with attempt() as call:
+                return await self._attempt(call, call.request, run)
+
+        return await self._repeat(once, timeout)
 
     async def call_at_once[T](self, call: Call[T], timeout: float | None = None) -> T:
         """Like `call`, but without admission. A lock, for example, could be lost while its renewal waits for that."""
@@ -198,22 +195,20 @@ class Core:
 
     async def scan(self, request: Mapping[str, Any], timeout: float | None, *, is_paced: bool = False) -> Pages:
         """Starts a scan. Unless it is paced by its reader, it is read to its end. Only its start needs admission."""
-        return await self._stream(self._scans.open if is_paced else self._scans.load, request, timeout)
+        attempt = self._scans.open if is_paced else self._scans.load
+        return await self._repeat(partial(self._attempt_stream, attempt, request), timeout)
 
     async def count(self, start: bytes, end: bytes) -> int:
-        return await self._stream(self._scans.count, {"start": base64(start), "end": base64(end)}, None)
+        request = {"start": base64(start), "end": base64(end)}
+        return await self._repeat(partial(self._attempt_stream, self._scans.count, request), None)
 
-    async def _stream[T](
-        self,
-        attempt: Callable[[bytes, Server, Run, float], Awaitable[T]],
-        request: Mapping[str, Any],
-        timeout: float | None,
-    ) -> T:
+    async def _repeat[T](self, attempt: Callable[[Run], Awaitable[T]], timeout: float | None) -> T:
+        """Waits for admission, and repeats a read until it succeeds."""
         run = await self._begin(timeout, is_write=False)
         try:
             while True:
                 try:
-                    return await self._attempt_stream(attempt, request, run)
+                    return await attempt(run)
                 except Failed as failed:
                     await self._follow(failed, run)
         finally:

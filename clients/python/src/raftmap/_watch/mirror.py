@@ -7,7 +7,6 @@ import threading
 from contextlib import suppress
 from copy import copy
 from itertools import chain
-from types import TracebackType
 from typing import Self
 
 from .._arguments import check_seconds
@@ -246,9 +245,7 @@ class Mirror(Mirrored):
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, *error: object) -> None:
         self.close()
 
 
@@ -317,7 +314,5 @@ class AsyncMirror(Mirrored):
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    async def __aexit__(self, *error: object) -> None:
         await self.close()
