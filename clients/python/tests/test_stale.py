@@ -28,14 +28,15 @@ def server() -> Iterator[MockServer]:
     def get(request: Any) -> Any:
         return {"revision": "1", "ranges": [{"keys": "1"}]} if "ranges" in request else {"results": [{"entry": ENTRY}]}
 
-    reads = {"Get": get, "Scan": PAGE, "ScanPage": PAGE, "Count": {"keys": 1, "done": True}}
+    reads = {"Get": get, "Read": PAGE, "ScanPage": PAGE, "Count": {"keys": 1, "done": True}}
     with MockServer(**reads, **dict.fromkeys(["Put", "Delete", "Txn", "DropMap", "Commit"], write)) as server:
         yield server
 
 
 def freshness(server: MockServer) -> set[tuple[str | None, int]]:
     """Of the reads since the last call."""
-    reads = [request for name, request in server.requests if name in ("Get", "Scan", "ScanPage", "Count")]
+    reads = [request for name, request in server.requests if name in ("Get", "ScanPage", "Count")]
+    reads += [request["scan"] for request in server.requests_of("Read")]
     server.requests.clear()
     return {(request.get("consistency"), int(request.get("minRevision", 0))) for request in reads}
 
