@@ -4,8 +4,6 @@ pytest loads it in every run, so it stands outside the package `raftmap`, and im
 it. An earlier import would take time, and would load `ssl` before a `conftest.py` can patch it for gevent.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
@@ -23,7 +21,7 @@ def raftmap_server(monkeypatch: pytest.MonkeyPatch) -> Iterator[TemporaryServer]
 
     During the test, the RAFTMAP_* variables lead to it, and so do all clients from `from_environment()`.
     """
-    from raftmap._settings import redirected
+    from raftmap._core.base_client import redirected
     from raftmap.testing import TemporaryServer
 
     try:

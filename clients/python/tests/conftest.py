@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import asyncio
 import inspect
 import os
@@ -24,7 +22,7 @@ from raftmap import (
     AsyncWatch,
     Client,
 )
-from raftmap._lock import AsyncLost
+from raftmap._lock.lock import AsyncLost
 
 ASYNC_TYPED = (AsyncTypedMap, AsyncTypedMirror, AsyncTypedWatch)
 

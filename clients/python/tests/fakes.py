@@ -1,7 +1,5 @@
 """Servers in memory, and a clock that only moves while the client waits."""
 
-from __future__ import annotations
-
 import heapq
 import itertools
 import json
@@ -17,12 +15,12 @@ from h2.connection import H2Connection
 from h2.events import DataReceived, RequestReceived, StreamEnded
 from h2.exceptions import H2Error
 
-from raftmap._core import Core
-from raftmap._credentials import Credentials
-from raftmap._endpoints import parse_all
-from raftmap._io import Receiver
-from raftmap._messages import CODES, Envelopes
-from raftmap._settings import Settings
+from raftmap._core.core import Core
+from raftmap._network.credentials import Credentials
+from raftmap._network.endpoints import parse_all
+from raftmap._network.settings import Settings
+from raftmap._protocol.messages import CODES, Envelopes
+from raftmap._runtime.io import Receiver
 
 #: What a server can do instead of a response.
 SILENT, LOST = "no response", "the connection breaks"
@@ -36,8 +34,8 @@ WORK = "work"
 #: The last message of a stream that succeeds.
 END = b"\x02\0\0\0\x02{}"
 
-Response = Mapping[str, Any] | str
-Respond = Callable[[Mapping[str, Any]], Response]
+type Response = Mapping[str, Any] | str
+type Respond = Callable[[Mapping[str, Any]], Response]
 
 
 def failure(code: str, *, applied: bool | None = False, retry_after_ms: int = 0, field: str = "") -> Response:
@@ -212,11 +210,11 @@ class OpenGate:
         pass
 
 
-class OpenTurns:
-    async def take(self, timeout: float) -> bool:
+class OpenAdmission:
+    async def admit(self, timeout: float) -> bool:
         return True
 
-    def end(self) -> None:
+    def leave(self) -> None:
         pass
 
     def responded(self) -> None:
@@ -270,8 +268,8 @@ class FakeIo:
     def gate(self, places: int) -> OpenGate:
         return OpenGate()
 
-    def turns(self, places: int) -> OpenTurns:
-        return OpenTurns()
+    def admission(self, places: int) -> OpenAdmission:
+        return OpenAdmission()
 
     def flag(self) -> FakeFlag:
         return FakeFlag(self)

@@ -1,7 +1,5 @@
 """The calls on bytes refuse an argument of the wrong type."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from datetime import timedelta
 from decimal import Decimal
@@ -13,7 +11,7 @@ from mock_server import MockServer
 from servers import PATIENCE, Servers
 
 from raftmap import Client, ConfigurationError, Entry, absent, add, has_revision, put
-from raftmap._core import CALLS_MAX
+from raftmap._core.core import CALLS_MAX
 
 
 @pytest.fixture(scope="module")
@@ -80,7 +78,7 @@ def test_a_name_that_would_be_ignored_is_refused(servers: Servers) -> None:
     Client(servers.endpoints, certs=servers.certs, token="secret").close()
 
 
-def test_a_timeout_of_the_wrong_type_uses_up_no_turn(kind: Any, server: MockServer) -> None:
+def test_a_timeout_of_the_wrong_type_uses_up_no_place(kind: Any, server: MockServer) -> None:
     with kind(server.address, timeout=PATIENCE) as client:
         for _ in range(CALLS_MAX):
             with pytest.raises(TypeError, match="`timeout` must be a number of seconds"):

@@ -1,7 +1,5 @@
 """What many calls, watches and clients take of a server, which serves a limited number of connections."""
 
-from __future__ import annotations
-
 import asyncio
 import signal
 import threading
@@ -17,8 +15,8 @@ from mock_server import MockServer
 from servers import PATIENCE, Servers, until
 
 from raftmap import AsyncClient, AsyncWatch, Changes, Client, NotApplied, absent, put
-from raftmap import _connection as connection
-from raftmap import _core as core
+from raftmap._core import core
+from raftmap._network import connection
 
 #: A change, and then none for as long as a test takes.
 PAGE: Any = {"through": "7", "reset": True}
@@ -99,7 +97,7 @@ def test_the_time_of_a_call_begins_when_it_is_sent(monkeypatch: pytest.MonkeyPat
         asyncio.run(main(server.address))
 
 
-def test_a_call_that_waits_for_its_turn_fails_when_no_server_responds() -> None:
+def test_a_call_that_waits_for_admission_fails_when_no_server_responds() -> None:
     async def main(address: str) -> None:
         async with AsyncClient(address, timeout=PATIENCE) as client:
             others = [asyncio.ensure_future(client.get("a")) for _ in range(core.CALLS_MAX)]

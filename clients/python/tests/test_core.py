@@ -1,7 +1,5 @@
 """What the client decides, against servers in memory. No time passes here."""
 
-from __future__ import annotations
-
 import math
 from binascii import a2b_base64
 from collections.abc import Callable, Iterator
@@ -11,14 +9,13 @@ import pytest
 from fakes import EARLY, LOST, SILENT, SLOW, FakeIo, FakeServer, OpenGate, Response, core, failure, members
 
 from raftmap import Changes, NotApplied, OutcomeUnknown, Watch, absent, put
-from raftmap import _calls as calls
-from raftmap import _messages as messages
-from raftmap._blocking import run
-from raftmap._connection import IDLE_MAX
-from raftmap._core import Core
-from raftmap._lease import Lease
-from raftmap._locking import Locking
-from raftmap._session import Session
+from raftmap._core.core import Core
+from raftmap._core.session import Session
+from raftmap._lock.lease import Lease
+from raftmap._lock.locking import Locking
+from raftmap._network.connection import IDLE_MAX
+from raftmap._protocol import calls, messages
+from raftmap._runtime.blocking import run
 
 PUT = calls.put_many([("a", "1")], None)
 GET = calls.get("a", False, 0)
@@ -26,7 +23,7 @@ WRITTEN = {"revision": "5"}
 NOTHING: Any = {"results": [{}]}
 
 
-def in_turn(*responses: Response) -> Callable[[Any], Response]:
+def in_order(*responses: Response) -> Callable[[Any], Response]:
     """Responds with one after the other."""
     rest: Iterator[Response] = iter(responses)
     return lambda _: next(rest)
@@ -37,7 +34,7 @@ def sequences(server: FakeServer) -> list[tuple[str, str]]:
 
 
 def test_a_write_whose_response_is_lost_is_repeated_with_the_same_tag() -> None:
-    server = FakeServer(Put=in_turn(LOST, SILENT, failure("LEADERSHIP_LOST", applied=None), WRITTEN, WRITTEN))
+    server = FakeServer(Put=in_order(LOST, SILENT, failure("LEADERSHIP_LOST", applied=None), WRITTEN, WRITTEN))
     client = core(FakeIo({"a:1": server}), "a:1", timeout=60)
     assert run(client.call(PUT, None)) == 5
     assert run(client.call(PUT, None)) == 5
@@ -45,16 +42,38 @@ def test_a_write_whose_response_is_lost_is_repeated_with_the_same_tag() -> None:
     assert [put["session"]["acknowledgedBelow"] for put in server.requests_of("Put")] == ["1"] * 4 + ["2"]
 
 
+def of_version(version: str) -> FakeServer:
+    return FakeServer(Members={"members": [{"id": "1"}, {"id": "2", "version": version}]}, Put=WRITTEN)
+
+
+@pytest.mark.parametrize("version", ["0.1.0", "0.4.0"])
+def test_a_server_before_0_5_gets_no_request(version: str) -> None:
+    old = of_version(version)
+    with pytest.raises(NotApplied, match=f"runs raftmap {version}: upgrade it to 0.5.0 or later") as error:
+        run(core(FakeIo({"a:1": old}), "a:1").call(PUT, None))
+    assert (error.value.code, error.value.server, error.value.is_final) == ("UNSUPPORTED", "a:1", True)
+    assert {name for name, _ in old.requests} == {"Members"}
+
+
+@pytest.mark.parametrize("version", ["0.5.0", "0.10.0", "1.0.0-rc.1"])
+def test_a_call_passes_from_an_old_server_to_a_newer_one(version: str) -> None:
+    old = of_version("0.4.0")
+    client = core(FakeIo({"a:1": old, "b:1": of_version(version)}), "a:1,b:1")
+    client._cluster._current = client._cluster.servers()[0]
+    assert run(client.call(PUT, None)) == 5
+    assert {name for name, _ in old.requests} == {"Members"}
+
+
 def test_a_new_session_takes_a_write_that_was_not_applied() -> None:
-    sessions = in_turn({"sessionId": "7", "maxInFlight": 9}, {"sessionId": "8", "maxInFlight": 9})
-    server = FakeServer(Put=in_turn(failure("SESSION_UNKNOWN", applied=None), WRITTEN), OpenSession=sessions)
+    sessions = in_order({"sessionId": "7", "maxInFlight": 9}, {"sessionId": "8", "maxInFlight": 9})
+    server = FakeServer(Put=in_order(failure("SESSION_UNKNOWN", applied=None), WRITTEN), OpenSession=sessions)
     assert run(core(FakeIo({"a:1": server}), "a:1").call(PUT, None)) == 5
     assert sequences(server) == [("7", "1"), ("8", "1")]
 
 
 def test_a_new_session_never_takes_a_write_whose_outcome_is_unknown() -> None:
-    sessions = in_turn({"sessionId": "7", "maxInFlight": 9}, {"sessionId": "8", "maxInFlight": 9})
-    server = FakeServer(Put=in_turn(LOST, failure("SESSION_UNKNOWN"), WRITTEN), OpenSession=sessions)
+    sessions = in_order({"sessionId": "7", "maxInFlight": 9}, {"sessionId": "8", "maxInFlight": 9})
+    server = FakeServer(Put=in_order(LOST, failure("SESSION_UNKNOWN"), WRITTEN), OpenSession=sessions)
     client = core(FakeIo({"a:1": server}), "a:1")
     with pytest.raises(OutcomeUnknown) as unknown:
         run(client.call(PUT, None))
@@ -66,7 +85,7 @@ def test_a_new_session_never_takes_a_write_whose_outcome_is_unknown() -> None:
 
 
 def test_a_full_session_is_followed_by_another_one() -> None:
-    sessions = in_turn({"sessionId": "7", "maxInFlight": 2}, {"sessionId": "8", "maxInFlight": 2})
+    sessions = in_order({"sessionId": "7", "maxInFlight": 2}, {"sessionId": "8", "maxInFlight": 2})
     server = FakeServer(Put=WRITTEN, OpenSession=sessions)
     client = core(FakeIo({"a:1": server}), "a:1")
     run(client.call(PUT, None))
@@ -88,7 +107,7 @@ def test_a_full_session_is_followed_by_another_one() -> None:
     ],
 )
 def test_a_write_is_not_applied_only_if_no_attempt_was(responses: list[Response], error: type[Exception]) -> None:
-    server = FakeServer(Put=in_turn(*responses, *[responses[-1]] * 1000))
+    server = FakeServer(Put=in_order(*responses, *[responses[-1]] * 1000))
     io = FakeIo({"a:1": server})
     with pytest.raises(error, match="gave up after 10 s"):
         run(core(io, "a:1").call(PUT, None))
@@ -116,14 +135,14 @@ def test_a_server_can_refuse_a_request_before_it_has_read_all_of_it() -> None:
 
 
 def test_an_overloaded_server_has_the_time_that_it_asks_for() -> None:
-    io = FakeIo({"a:1": FakeServer(Put=in_turn(failure("OVERLOADED", retry_after_ms=3000), WRITTEN))})
+    io = FakeIo({"a:1": FakeServer(Put=in_order(failure("OVERLOADED", retry_after_ms=3000), WRITTEN))})
     assert run(core(io, "a:1").call(PUT, None)) == 5
     assert 3 <= io.time < 3.1
 
 
 def test_a_server_that_stops_responding_is_left_after_two_seconds() -> None:
     known = members(1, 1, "a:1", "b:1", "c:1", leader="a:1")
-    leader = FakeServer(Members=known, Put=in_turn(WRITTEN, SILENT))
+    leader = FakeServer(Members=known, Put=in_order(WRITTEN, SILENT))
     after = members(2, 1, "a:1", "b:1", "c:1", leader="c:1")
     follower, next_leader = FakeServer(Members=after, Put=SILENT), FakeServer(Members=after, Put=WRITTEN)
     io = FakeIo({"a:1": leader, "b:1": follower, "c:1": next_leader})
@@ -242,7 +261,7 @@ def waits(server: FakeServer) -> list[tuple[str, str, int]]:
 
 
 def opened_sessions() -> Callable[[Any], Response]:
-    return in_turn(*({"sessionId": str(number), "maxInFlight": 9} for number in range(1, 9)))
+    return in_order(*({"sessionId": str(number), "maxInFlight": 9} for number in range(1, 9)))
 
 
 def test_a_waiting_transaction_has_a_session_of_its_own_and_asks_anew_after_a_while() -> None:
@@ -273,7 +292,7 @@ def test_transactions_that_wait_together_have_different_sessions() -> None:
 
 
 def test_a_waiting_transaction_whose_response_is_lost_learns_its_result_at_once() -> None:
-    server = FakeServer(Txn=in_turn(LOST, NOT_TAKEN, TAKEN))
+    server = FakeServer(Txn=in_order(LOST, NOT_TAKEN, TAKEN))
     io = FakeIo({"a:1": server})
     assert run(core(io, "a:1").transact(TAKE, 10, None)).succeeded
     first, second, third = waits(server)
@@ -296,7 +315,7 @@ def test_a_transaction_that_finds_no_place_to_wait_looks_now_and_then() -> None:
             io.time = until
             return False
 
-    server = FakeServer(Txn=in_turn(NOT_TAKEN, TAKEN))
+    server = FakeServer(Txn=in_order(NOT_TAKEN, TAKEN))
     io = FakeIo({"a:1": server})
     client = core(io, "a:1")
     client._waiting_places = Full()
@@ -321,14 +340,14 @@ def keys_of(changes: Changes) -> tuple[bool, list[str], int]:
 
 def test_the_time_of_a_watch_never_goes_back() -> None:
     pages = [page("a", through=7, clusterTimeMs="5"), page("b", through=8), page("c", through=9, clusterTimeMs="6")]
-    watch = watching(core(FakeIo({"a:1": FakeServer(WatchPage=in_turn(*pages))}), "a:1"))
+    watch = watching(core(FakeIo({"a:1": FakeServer(WatchPage=in_order(*pages))}), "a:1"))
     assert [next(watch).time_ms for _ in pages] == [5, 5, 6]
     assert watch.time_ms == 6
 
 
 def test_a_watch_holds_back_what_is_not_complete_also_from_one_server_to_the_next() -> None:
-    first = FakeServer(WatchPage=in_turn(page("a", reset=True, next="aGVyZQ=="), LOST))
-    second = FakeServer(WatchPage=in_turn(page("b", through=7), page(through=8), page("c", through=9)))
+    first = FakeServer(WatchPage=in_order(page("a", reset=True, next="aGVyZQ=="), LOST))
+    second = FakeServer(WatchPage=in_order(page("b", through=7), page(through=8), page("c", through=9)))
     client = core(FakeIo({"a:1": first, "b:1": second}), "a:1,b:1")
     client._cluster._current = client._cluster.servers()[0]
     watch = watching(client)
@@ -347,7 +366,7 @@ def test_a_watch_holds_back_what_is_not_complete_also_from_one_server_to_the_nex
 
 
 def test_a_reset_takes_back_what_was_held() -> None:
-    server = FakeServer(WatchPage=in_turn(page("a", next="aGVyZQ=="), page("b", through=8, reset=True)))
+    server = FakeServer(WatchPage=in_order(page("a", next="aGVyZQ=="), page("b", through=8, reset=True)))
     assert keys_of(next(watching(core(FakeIo({"a:1": server}), "a:1"), after=5))) == (True, ["b"], 8)
     assert server.requests_of("WatchPage")[0]["after"] == "5"
 
@@ -362,11 +381,9 @@ def test_a_watch_leaves_a_server_that_is_silent_for_five_seconds() -> None:
 
 
 def test_a_watch_waits_for_servers_but_not_for_those_that_never_allow_it() -> None:
-    # While a cluster is upgraded, some servers know the call.
-    old = FakeServer(WatchPage=failure("UNSUPPORTED"))
-    responses = in_turn(*[failure("NO_QUORUM")] * 100, page("a", through=7), failure("DENIED"), failure("UNSUPPORTED"))
-    io = FakeIo({"a:1": old, "b:1": FakeServer(WatchPage=responses)})
-    watch = watching(core(io, "a:1,b:1"), timeout=math.inf)
+    responses = in_order(*[failure("NO_QUORUM")] * 100, page("a", through=7), failure("DENIED"), failure("UNSUPPORTED"))
+    io = FakeIo({"a:1": FakeServer(WatchPage=responses)})
+    watch = watching(core(io, "a:1"), timeout=math.inf)
     assert keys_of(next(watch)) == (False, ["a"], 7)
     assert io.time > 10, "longer than any other call"
     for code in ("DENIED", "UNSUPPORTED"):
@@ -376,7 +393,7 @@ def test_a_watch_waits_for_servers_but_not_for_those_that_never_allow_it() -> No
 
 
 def test_a_watch_that_reaches_no_server_says_so_and_can_continue() -> None:
-    server = FakeServer(WatchPage=in_turn(page("a", through=7), page(through=8), page("b", through=9)))
+    server = FakeServer(WatchPage=in_order(page("a", through=7), page(through=8), page("b", through=9)))
     io = FakeIo({})
     watch = watching(core(io, "a:1"))
     for later in (False, True):
@@ -406,7 +423,7 @@ def test_a_free_lock_takes_one_round_trip() -> None:
 
 @pytest.mark.parametrize("value", [None, "ann"])
 def test_a_lock_that_was_perhaps_taken_is_given_back(value: str | None) -> None:
-    server = FakeServer(Txn=in_turn(LOST, failure("DENIED"), {"succeeded": True, "revision": "9", "results": [{}]}))
+    server = FakeServer(Txn=in_order(LOST, failure("DENIED"), {"succeeded": True, "revision": "9", "results": [{}]}))
     io = FakeIo({"a:1": server})
     client = core(io, "a:1")
     with pytest.raises(OutcomeUnknown):

@@ -1,7 +1,5 @@
 """The parts of HTTP/2 that raftmap's servers seldom use, but proxies may."""
 
-from __future__ import annotations
-
 from typing import Any
 from unittest.mock import Mock, call
 
@@ -11,7 +9,7 @@ from h2.connection import H2Connection
 from h2.events import DataReceived, PingAckReceived, RequestReceived
 from h2.settings import SettingCodes
 
-from raftmap._http2 import Http2, ProtocolError, encode_headers
+from raftmap._network.http2 import Http2, ProtocolError, encode_headers
 
 HEADERS = [(":method", "POST"), (":scheme", "http"), (":authority", "a:1"), (":path", "/")]
 

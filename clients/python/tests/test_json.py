@@ -1,5 +1,6 @@
 """Which values a typed map accepts, and how it stores them."""
 
+# Programs use it, and it hides `NotRequired` from a `TypedDict`.
 from __future__ import annotations
 
 import math
@@ -9,7 +10,7 @@ from typing import Annotated, Any, Literal, NewType, NotRequired, Optional, Type
 import pytest
 
 from raftmap import Client
-from raftmap._json import Json
+from raftmap._coding.json import Json
 
 Name = NewType("Name", str)
 

@@ -1,7 +1,5 @@
 """Loops run at their reader's pace."""
 
-from __future__ import annotations
-
 import asyncio
 import gc
 import subprocess
@@ -9,12 +7,13 @@ from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
-from fakes import SILENT, FakeIo, FakeServer, core, failure, members
+from fakes import SILENT, FakeIo, FakeServer, core, members
 from servers import PATIENCE, Servers, until
 
-from raftmap import AsyncClient, Client, NotApplied, _loops
-from raftmap._blocking import run
-from raftmap._core import CALLS_MAX
+from raftmap import AsyncClient, Client, NotApplied
+from raftmap._core import loops
+from raftmap._core.core import CALLS_MAX
+from raftmap._runtime.blocking import run
 
 PAGE: Any = {"revision": "5", "entries": [{"key": "YQ==", "value": "MQ=="}], "done": True}
 ROWS = 3000
@@ -85,7 +84,7 @@ def test_a_slow_loop_keeps_its_revision(slow_loops: subprocess.Popen[str]) -> No
 def test_a_loop_continues_after_a_failover_only_with_resume(
     start: Callable[..., Servers], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_loops, "REPORT_INTERVAL", 0.02)
+    monkeypatch.setattr(loops, "REPORT_INTERVAL", 0.02)
     servers = start(tls=False)
 
     async def main(client: Client) -> None:
@@ -108,7 +107,7 @@ def test_a_loop_continues_after_a_failover_only_with_resume(
         asyncio.run(main(client))
 
 
-@pytest.mark.parametrize("response", [failure("UNSUPPORTED"), SILENT], ids=["an older server", "a proxy that buffers"])
+@pytest.mark.parametrize("response", [{"error": []}, SILENT], ids=["a proxy that refuses", "a proxy that buffers"])
 @pytest.mark.parametrize("timeout", [10, 1])
 def test_a_server_that_cannot_pace_is_asked_again_after_a_minute(response: Any, timeout: float) -> None:
     server = FakeServer(Members=members(1, 1, "a:1", leader="a:1"), Read=response, Scan=PAGE)

@@ -1,7 +1,5 @@
 """Ranges and additions in `client.transact`."""
 
-from __future__ import annotations
-
 import asyncio
 import itertools
 import random
@@ -17,7 +15,7 @@ from mock_server import MockServer
 from servers import PATIENCE, Servers, until
 
 from raftmap import AsyncClient, Client, DecodeError, NotApplied, OutcomeUnknown, TypedMap
-from raftmap._listing import Page, Query, Span, merge
+from raftmap._protocol.listing import Page, Query, Span, merge
 from raftmap._types import Entry
 
 CALLERS = 64

@@ -1,7 +1,5 @@
 """Updates under contention, and while servers fail."""
 
-from __future__ import annotations
-
 import asyncio
 import random
 import threading
@@ -13,14 +11,15 @@ from functools import partial
 from typing import Any
 
 import pytest
-from fakes import LOST, FakeIo, FakeServer, core, failure
+from fakes import DELAY, LOST, FakeIo, FakeServer, core, failure
 from mock_server import MockServer
 from servers import PATIENCE, Servers, until
 
 from raftmap import AsyncClient, Client, NotApplied, OutcomeUnknown
-from raftmap._blocking import run
-from raftmap._coding import Coding
-from raftmap._typed import TypedCalls
+from raftmap._coding.coding import Coding
+from raftmap._core.key_queues import Ticket
+from raftmap._runtime.blocking import run
+from raftmap._typed.typed_calls import TypedCalls
 
 CALLERS = 64
 ACCOUNTS = [f"account/{number}" for number in range(8)]
@@ -118,7 +117,7 @@ def test_sums_are_exact_and_nobody_starves_while_leaders_are_killed(
 def test_callers_of_one_client_queue_in_order_and_leave_nothing_behind(servers: Servers) -> None:
     async def main() -> None:
         async with AsyncClient(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client:
-            log, runs = client.typed("turns", str, list[int]), Counter[int]()
+            log, runs = client.typed("ordered", str, list[int]), Counter[int]()
 
             def append(number: int, found: dict[str, list[int]]) -> None:
                 runs[number] += 1
@@ -132,7 +131,7 @@ def test_callers_of_one_client_queue_in_order_and_leave_nothing_behind(servers: 
             await asyncio.wait(calls)
             assert await log.pop("a") == [number for number in range(30) if number % 5]
             assert set(runs.values()) == {1}
-            assert not client._core().key_queues._queues
+            assert not client._open_core().key_queues._queues
 
     asyncio.run(main())
 
@@ -184,13 +183,36 @@ def update(server: FakeServer, function: Callable[[int], int] = increment) -> An
     return run(TypedCalls(lambda: client, Coding("stock", str, int)).update("a", function, {}))
 
 
-def test_conflicts_end_with_the_timeout_and_old_calls_make_more_attempts_in_a_row() -> None:
+def test_conflicts_end_with_the_timeout() -> None:
     changed = {"results": [{"entry": {**FOUND["results"][0]["entry"], "revision": "4"}}]}
-    server = FakeServer(Get=FOUND, Txn={**CONFLICT, **changed})
+    server = FakeServer(Get=FOUND, Txn={**CONFLICT, **changed}, Take={**changed, "turn": "9"}, Commit={DELAY: 1})
     with pytest.raises(NotApplied, match="kept changing the keys 'a' of the map 'stock'; gave up after 10 s"):
         update(server)
-    asked = "".join(name[0] for name, _ in server.requests if name in ("Get", "Txn"))
-    assert asked.startswith("GTTGTTTGTTTTG")
+    asked = [name for name, _ in server.requests if name not in ("Members", "OpenSession")]
+    assert asked[:7] == ["Get", "Txn", "Txn", "Take", "Commit", "Take", "Commit"]
+
+
+def test_a_transaction_of_a_map_needs_no_read_after_its_first_conflict() -> None:
+    responses = iter([{"revision": "5", "results": [{"entry": {"key": "YQ==", "value": "Nw==", "revision": "4"}}]}])
+    server = FakeServer(Get=FOUND, Txn=lambda _: next(responses, WRITTEN))
+    client = core(FakeIo({"a:1": server}), "a:1")
+    calls = TypedCalls(lambda: client, Coding("stock", str, int))
+    assert run(calls.transact(["a"], lambda found: found.pop("a"), None)) == 7
+    assert [name for name, _ in server.requests if name not in ("Members", "OpenSession")] == ["Get", "Txn", "Txn"]
+
+
+def test_the_timeout_of_a_transaction_of_a_map_begins_after_its_wait_in_the_queue() -> None:
+    io = FakeIo({"a:1": FakeServer(Get=FOUND, Txn=WRITTEN)})
+    client, earlier = core(io, "a:1"), Ticket(written=[("stock", b"a")])
+    run(client.key_queues.wait(earlier, 10))
+    io.after(8, lambda: client.key_queues.leave(earlier))
+
+    def pop_slowly(found: dict[str, int]) -> int:
+        io.run(8)
+        return found.pop("a")
+
+    assert run(TypedCalls(lambda: client, Coding("stock", str, int)).transact(["a"], pop_slowly, None)) == 1
+    assert io.time == pytest.approx(16)
 
 
 def test_an_unknown_outcome_is_no_conflict() -> None:
@@ -204,13 +226,3 @@ def test_an_unknown_outcome_is_no_conflict() -> None:
 def test_an_update_that_changes_nothing_sends_nothing() -> None:
     server = FakeServer(Get=FOUND, Txn=WRITTEN)
     assert (update(server, abs), server.requests_of("Txn")) == (1, [])
-
-
-def test_a_server_without_conditions_on_expiry_updates_keys_that_do_not_expire() -> None:
-    def old(request: Any) -> Any:
-        return failure("UNSUPPORTED") if "expiresAtMs" in str(request) else WRITTEN
-
-    assert update(FakeServer(Get=FOUND, Txn=old)) == 2
-    expiring = {"results": [{"entry": {**FOUND["results"][0]["entry"], "expiresAtMs": "9"}}]}
-    with pytest.raises(NotApplied, match="UNSUPPORTED"):
-        update(FakeServer(Get=expiring, Txn=old))

@@ -1,7 +1,5 @@
 """Watches, at real servers."""
 
-from __future__ import annotations
-
 import multiprocessing
 import signal
 import threading
@@ -13,15 +11,15 @@ from typing import Any
 import pytest
 from servers import PATIENCE, Servers, until
 
-from raftmap import Client, Entry, NotApplied, _watch, extend
+from raftmap import Client, Entry, NotApplied, extend
 
-Start = Callable[..., Servers]
+type Start = Callable[..., Servers]
 
 
 def told(changes: Any) -> tuple[bool, list[tuple[str, str, str | None]]]:
     """Changes as text: whether they are all, and what happened to each key."""
     return changes.reset, [
-        (change.key_text, change.kind, change.entry.text if change.entry else None) for change in changes.changes
+        (change.key_text, change.kind, change.entry.value_text if change.entry else None) for change in changes.changes
     ]
 
 
@@ -111,14 +109,14 @@ def test_a_watch_continues_at_another_server(start: Start, kind: Any, how: signa
         client.put("a", "2")
         client.put("b", "3")
         changes = next_changes(watch, 2)
-        assert [(change.key_text, change.entry.text) for change in changes] == [("a", "2"), ("b", "3")]
+        assert [(change.key_text, change.entry.value_text) for change in changes] == [("a", "2"), ("b", "3")]
 
 
 @pytest.mark.parametrize("closes", ["watch", "client"])
 def test_a_watch_can_be_closed_while_it_waits(
     servers: Servers, kind: Any, closes: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(_watch, "WAIT", PATIENCE - 5)
+    monkeypatch.setattr("raftmap._watch.watch.WAIT", PATIENCE - 5)
     with kind(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client:
         client.put("closing", "1")
         watch = client.watch("closing")

@@ -1,7 +1,5 @@
 """What differs on Windows, as seen under Wine, is imitated here."""
 
-from __future__ import annotations
-
 import select
 import socket
 import sys
@@ -11,7 +9,7 @@ import pytest
 from servers import PATIENCE
 
 from raftmap import NotApplied
-from raftmap._network import _describe
+from raftmap._network.network import _describe
 
 
 def test_a_connection_to_a_silent_server_is_closed(kind: Any, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,41 +1,37 @@
 """The client for threads."""
 
-from __future__ import annotations
-
 import math
 import weakref
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from datetime import timedelta
-from types import TracebackType
-from typing import TYPE_CHECKING, Any, TypeForm, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Self, TypeForm, overload
 
-from . import _calls as calls
 from ._arguments import MISSING, check_flag, check_leader_value, check_map_name
-from ._blocking import BlockingIo, run
-from ._calls import Call, Text
-from ._coding import Codec, Coding, K, V
-from ._core import Core
+from ._coding.coding import Codec, Coding
+from ._coding.keys import Key
+from ._coding.pydantic import Adapter
+from ._core.base_client import BaseClient
+from ._core.core import Core
+from ._core.functions import check_not_escaping
+from ._core.loops import Loop, iterate
 from ._errors import ClientClosed
-from ._forks import renew_in_children
-from ._functions import check_not_escaping
-from ._lock import Lock
-from ._loops import Loop, iterate
-from ._mirror import Mirror
-from ._pages import Pages
-from ._pydantic import Adapter
-from ._settings import Configured, Settings
-from ._transact import Transact
-from ._transaction import Transaction
-from ._typed_map import TypedMap
+from ._lock.lock import Lock
+from ._network.pages import Pages
+from ._network.settings import Settings
+from ._protocol import calls
+from ._protocol.calls import Call, Text
+from ._runtime.blocking import BlockingIo, run
+from ._runtime.forks import renew_in_children
+from ._transactions.transact import Transact
+from ._typed.map import TypedMap
+from ._typed.transaction import Transaction
 from ._types import Cleared, Committed, Condition, Entry, Members, Operation, Written
-from ._watch import Watch
-
-T = TypeVar("T")
-C = TypeVar("C", bound="Client")
+from ._watch.mirror import Mirror
+from ._watch.watch import Watch
 
 
-class Client(Configured):
+class Client(BaseClient):
     """A client of one cluster, for all threads of a program.
 
     `typed` returns a map that converts keys and values. The client's own calls work with bytes and revisions: their
@@ -55,12 +51,10 @@ class Client(Configured):
 
     def _start(self) -> None:
         self._core = Core(self._settings, BlockingIo())
-        #: Of a client for another map: the one that has the connections.
-        self._owner: Client | None = None
         self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
         renew_in_children(self)
 
-    def map(self: C, name: str) -> C:
+    def map(self, name: str) -> Self:
         """Returns a client for another map of the same cluster. The default map has the name `""`.
 
         It has the settings of this client and shares its connections. Closing it ends only its own watches.
@@ -74,11 +68,13 @@ class Client(Configured):
     if TYPE_CHECKING:
         # Older type checkers know only the first form, which excludes unions.
         @overload
-        def typed(self, name: str, keys: type[K], values: type[V] | Codec[V] | Adapter[V]) -> TypedMap[K, V]: ...
+        def typed[K: Key, V](
+            self, name: str, keys: type[K], values: type[V] | Codec[V] | Adapter[V]
+        ) -> TypedMap[K, V]: ...
         @overload
-        def typed(self, name: str, keys: type[K], values: TypeForm[V]) -> TypedMap[K, V]: ...
+        def typed[K: Key, V](self, name: str, keys: type[K], values: TypeForm[V]) -> TypedMap[K, V]: ...
 
-    def typed(self, name: str, keys: type[K], values: object) -> TypedMap[K, Any]:
+    def typed[K: Key](self, name: str, keys: type[K], values: object) -> TypedMap[K, Any]:
         """Returns the map `name` with typed keys and values. The default map has the name `""`.
 
         ```python
@@ -114,7 +110,8 @@ class Client(Configured):
         `TypedMap[str, int | None]`.
         """
         coding: Coding[K, Any] = Coding(name, keys, values)
-        return TypedMap(self.map(name), coding)
+        client = self.map(name)
+        return TypedMap(client, client.watch, coding)
 
     def maps(self, *, timeout: float | None = None) -> list[str]:
         """Returns the names of the maps that have keys, as far as this client may read any of them.
@@ -194,7 +191,7 @@ class Client(Configured):
         return self._call("update", calls.compare_and_swap(key, revision, value, ttl), timeout)
 
     @overload
-    def transact(self, function: Callable[[Transaction], T], /, *, timeout: float | None = None) -> T: ...
+    def transact[T](self, function: Callable[[Transaction], T], /, *, timeout: float | None = None) -> T: ...
     @overload
     def transact(
         self,
@@ -334,12 +331,10 @@ class Client(Configured):
         if not self._owner:
             self._core.close()
 
-    def __enter__(self: C) -> C:
+    def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self, kind: type[BaseException] | None, error: BaseException | None, traceback: TracebackType | None
-    ) -> None:
+    def __exit__(self, *error: object) -> None:
         self.close()
 
     def _open_core(self) -> Core:
@@ -348,7 +343,7 @@ class Client(Configured):
             raise ClientClosed
         return owner._core.of_map(self._map) if self._map else owner._core
 
-    def _call(self, instead: str, call: Call[T], timeout: float | None) -> T:
+    def _call[T](self, instead: str, call: Call[T], timeout: float | None) -> T:
         check_not_escaping(self._open_core, instead)
         return run(self._open_core().call(call, timeout))
 

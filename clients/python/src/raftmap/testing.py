@@ -8,19 +8,15 @@
 With pytest, name the fixture `raftmap_client` or `raftmap_server` instead.
 """
 
-from __future__ import annotations
-
 import os
-from typing import TypeVar
+from typing import Self
 
 from ._client import Client
-from ._isolation import Isolation
-from ._server_process import ServerProcess
-from ._settings import endpoints_outside_tests
+from ._core.base_client import endpoints_outside_tests
+from ._network.isolation import Isolation
+from ._testing.server_process import ServerProcess
 
 __all__ = ["TemporaryServer"]
-
-S = TypeVar("S", bound="TemporaryServer")
 
 
 # Not `TestServer`: pytest would collect it in each module that imports it.
@@ -79,7 +75,7 @@ class TemporaryServer:
         finally:
             self._process.stop()
 
-    def __enter__(self: S) -> S:
+    def __enter__(self) -> Self:
         return self
 
     def __exit__(self, *error: object) -> None:
