@@ -14,16 +14,16 @@ jobs:
     steps:
       - name: Make room for the builds
         run: sudo rm -rf /usr/local/lib/android /usr/share/dotnet /usr/local/.ghcup /opt/hostedtoolcache/CodeQL
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with:
           # The upgrade tests build earlier releases.
           fetch-depth: 0
-      - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/setup-go@v5
+      - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/setup-go@v7
         with: {go-version: '1.27', cache: false}
-      - uses: actions/setup-node@v4
+      - uses: actions/setup-node@v7
         with: {node-version: '26'}
-      - uses: actions/setup-python@v5
+      - uses: actions/setup-python@v7
         with: {python-version: '3.15'}
       - run: rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt && rustup default 1.100.1
       - name: Choose a compiler for C23
@@ -41,14 +41,14 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - {os: ubuntu-24.04-arm, script: .ci/core tests simulator torture}
+          - {os: ubuntu-24.04-arm, script: .ci/run tests simulator torture}
           - {os: macos-15, script: tests/platforms/macos}
     runs-on: ${{ matrix.os }}
     timeout-minutes: 120
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       # Fault injection builds one of its checkers with Go.
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v7
         if: runner.os == 'Linux'
         with: {go-version: '1.27', cache: false}
       - run: rustup toolchain install 1.100.1 --profile minimal --component clippy,rustfmt && rustup default 1.100.1

@@ -6,15 +6,13 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from dataclasses import replace
-from typing import Any, TypeVar
+from typing import Any
 
 from .commands import Word, timed
 from .hosts import Server
 from .keys import clients
 from .scale import Figures, Scale
 from .stores import Store
-
-T = TypeVar("T")
 
 
 @contextmanager
@@ -34,7 +32,7 @@ def files_locked(store: Store) -> Iterator[None]:
             lock.kill()
 
 
-def sampled(load: Callable[[], Any], probe: Callable[[], T]) -> tuple[Any, list[tuple[float, T]]]:
+def sampled[T](load: Callable[[], Any], probe: Callable[[], T]) -> tuple[Any, list[tuple[float, T]]]:
     """Returns the load's report, and the probe's values with their times: before, each second, and after."""
     samples = [(time.monotonic(), probe())]
     with ThreadPoolExecutor() as pool:

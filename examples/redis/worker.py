@@ -8,15 +8,13 @@ import time
 import uuid
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from redis import Redis, RedisError, Sentinel
 
-T = TypeVar("T")
 WORKERS = 16
 
 
-def persistently(call: Callable[[], T]) -> T:
+def persistently[T](call: Callable[[], T]) -> T:
     """Repeats a call until a server answers."""
     while True:
         try:

@@ -13,7 +13,8 @@ from google.protobuf.descriptor_pb2 import FileDescriptorSet
 from google.protobuf.descriptor_pool import DescriptorPool
 
 _CRATES = Path(__file__).parents[2] / "crates"
-_PROTOS = {"own": _CRATES / "proto/proto", "etcd": _CRATES / "etcd-proto/proto"}
+#: The server takes reflection from a library, so its files are here.
+_PROTOS = {"own": [_CRATES / "proto/proto", Path(__file__).parent / "proto"], "etcd": [_CRATES / "etcd-proto/proto"]}
 _HEALTH = "grpc.health.v1.Health"
 
 
@@ -42,13 +43,13 @@ def redis_calls() -> set[str]:
 @cache
 def methods(port: str) -> dict[str, MethodDescriptor]:
     """By names such as `raftmap.v1.Map/Get`."""
-    folder = _PROTOS[port]
+    folders = _PROTOS[port]
     # Only servers can use the peer port.
-    files = [path for path in sorted(folder.rglob("*.proto")) if path.name != "peer.proto"]
+    files = [path for folder in folders for path in sorted(folder.rglob("*.proto")) if path.name != "peer.proto"]
     with TemporaryDirectory() as temporary:
         out = Path(temporary) / "descriptors"
-        protoc = [sys.executable, "-m", "grpc_tools.protoc", f"-I{folder}", "--include_imports", f"-o{out}"]
-        subprocess.run([*protoc, *files], check=True)
+        protoc = [sys.executable, "-m", "grpc_tools.protoc", "--include_imports", f"-o{out}"]
+        subprocess.run([*protoc, *(f"-I{folder}" for folder in folders), *files], check=True)
         described = FileDescriptorSet.FromString(out.read_bytes()).file
     pool = DescriptorPool()
     for file in described:

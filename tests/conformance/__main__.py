@@ -71,7 +71,7 @@ def check(interpreter: Interpreter, endpoint: str, options: argparse.Namespace) 
 def main() -> int:
     parser = argparse.ArgumentParser("tests/conformance/run", description=__doc__)
     add = parser.add_argument
-    add("server", help="the program raftmap, of release 0.4.0 or later")
+    add("server", help="the program raftmap, of release 0.5.0 or later")
     add("--seed", type=int, default=0, help="the first seed")
     add("--seeds", type=int, default=500, help="how many programs each client runs")
     add("--failures", type=int, default=3, help="a client stops after so many")

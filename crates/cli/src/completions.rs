@@ -8,7 +8,7 @@ use std::path::PathBuf;
 use clap::{Args, Command};
 use clap_complete::Shell;
 use clap_mangen::Man;
-use raftmap::backup::OutFile;
+use raftmap_node::backup::OutFile;
 
 use super::exit::{self, Failure};
 use crate::io::output;

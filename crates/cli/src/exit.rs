@@ -5,12 +5,12 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{ExitCode, ExitStatus};
 
-use raftmap::backup::OutFileError;
-use raftmap::local_cluster::LocalClusterError;
-use raftmap::node::{InitFailure, NodeError, StartFailure};
-use raftmap::observe::write_last_line;
-use raftmap::tls::certs::CertsError;
 use raftmap_client::{AccessRefusal, Cause, Code, Error, SetupError, SetupFailure};
+use raftmap_local_cluster::LocalClusterError;
+use raftmap_node::backup::OutFileError;
+use raftmap_node::node::{InitFailure, NodeError, StartFailure};
+use raftmap_node::observe::write_last_line;
+use raftmap_node::tls::certs::CertsError;
 
 /// The exit code of a server that stopped because it cannot continue.
 const SERVER_STOPPED: u8 = 5;
@@ -280,12 +280,12 @@ impl From<StartFailure> for Failure {
     }
 }
 
-impl From<raftmap::OpenFailure> for Failure {
-    fn from(error: raftmap::OpenFailure) -> Self {
+impl From<raftmap_node::OpenFailure> for Failure {
+    fn from(error: raftmap_node::OpenFailure) -> Self {
         match error {
-            raftmap::OpenFailure::Setting(message) => Self::Usage(message),
-            raftmap::OpenFailure::Init(error) => error.into(),
-            raftmap::OpenFailure::Start(error) => error.into(),
+            raftmap_node::OpenFailure::Setting(message) => Self::Usage(message),
+            raftmap_node::OpenFailure::Init(error) => error.into(),
+            raftmap_node::OpenFailure::Start(error) => error.into(),
             error => Self::Failed(error.to_string()),
         }
     }

@@ -1,5 +1,5 @@
 //! Measures the typed map beside the untyped client, and many callers on one key beside one caller.
-//! The runs take turns, on the cluster that `RAFTMAP_ENDPOINTS` names.
+//! The runs alternate, on the cluster that `RAFTMAP_ENDPOINTS` names.
 //!
 //! ```text
 //! cargo run --release --package raftmap-client --example typed_rate

@@ -1,19 +1,21 @@
 //! The calls of the API. Each can be sent over the network, or passed to a server in the same process.
 //!
-//! A new call needs an implementation here, and a method of [`LocalService`] with a default.
+//! A new call needs an implementation here, and a method of [`LocalService`] if an embedded node serves it.
 
 use std::time::Instant as StdInstant;
 
 use buffa::{Message, MessageField};
+use bytes::Bytes;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
     self, AddMemberRequest, BackupRequest, BackupResponse, ChangeEtcdRequest, ChangeEtcdResponse,
-    CommitRequest, CountRequest, CountResponse, ImportEtcdRequest, MapsRequest, MapsResponse, MembersRequest,
-    MembersResponse, MultiCommitRequest, MultiCommitResponse, MultiGetRequest, MultiGetResponse,
-    OpenSessionRequest, OpenSessionResponse, RangeCommitRequest, RangeGetRequest, RangeGetResponse,
-    RemoveMemberRequest, ScanRequest, ScanResponse, SessionTag, StatusRequest, StatusResponse,
-    SummaryRequest, SummaryResponse, WatchRequest, WatchResponse,
+    CommitRequest, CountRequest, CountResponse, ImportEtcdRequest, MapKeys, MapsRequest, MapsResponse,
+    MembersRequest, MembersResponse, MultiCommitRequest, MultiCommitResponse, MultiGetRequest,
+    MultiGetResponse, OpenSessionRequest, OpenSessionResponse, RangeCommitRequest, RangeGetRequest,
+    RangeGetResponse, RemoveMemberRequest, ScanRequest, ScanResponse, SessionTag, SettingsRequest,
+    SettingsResponse, StatusRequest, StatusResponse, SummaryRequest, SummaryResponse, SwapEtcdRequest,
+    TimeRequest, WatchRequest, WatchResponse,
 };
 use tokio::time::Instant;
 
@@ -48,10 +50,10 @@ pub(crate) trait Call: Sync {
 pub(crate) trait Write: Call + Send {
     fn set_session(&mut self, tag: SessionTag);
 
-    /// About its size.
+    /// Its approximate size.
     fn bytes(&self) -> usize;
 
-    /// The revision of the map after it.
+    /// The revision at which the write was applied.
     fn revision(response: &Self::Response) -> u64;
 
     /// Makes further attempts return at once, even if their conditions do not hold.
@@ -133,21 +135,13 @@ impl Write for Request {
     }
 }
 
-/// `Transactions/Get`, or `Hold` if it `holds`.
-pub(crate) struct MultiGet {
-    pub(crate) request: MultiGetRequest,
-    pub(crate) holds: bool,
-}
-
-impl Call for MultiGet {
+impl Call for MultiGetRequest {
     type Response = MultiGetResponse;
 
-    /// The turn of a failed attempt ends by itself.
     const FAILURE_IS_HARMLESS: bool = true;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<MultiGetResponse, Failed> {
-        let method = if self.holds { v1::TRANSACTIONS_HOLD_SPEC } else { v1::TRANSACTIONS_GET_SPEC };
-        link.unary(method, &self.request, until).await.map_err(Failed::of_read)
+        link.unary(v1::TRANSACTIONS_GET_SPEC, self, until).await.map_err(Failed::of_read)
     }
 
     fn in_process<'a>(
@@ -155,7 +149,7 @@ impl Call for MultiGet {
         service: &'a dyn LocalService,
         deadline: StdInstant,
     ) -> LocalAnswer<'a, MultiGetResponse> {
-        service.get_from_maps(self.request.clone(), self.holds, deadline)
+        service.get_from_maps(self.clone(), deadline)
     }
 }
 
@@ -335,8 +329,53 @@ impl Call for SummaryRequest {
     }
 }
 
+impl Call for SettingsRequest {
+    type Response = SettingsResponse;
+
+    const FAILURE_IS_HARMLESS: bool = false;
+
+    async fn over_network(&self, link: &Link, until: Instant) -> Result<SettingsResponse, Failed> {
+        link.unary(v1::CONTENTS_SETTINGS_SPEC, self, until).await
+    }
+
+    fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, SettingsResponse> {
+        unsupported("the settings need the client port")
+    }
+}
+
+impl Call for TimeRequest {
+    type Response = u64;
+
+    const FAILURE_IS_HARMLESS: bool = true;
+
+    async fn over_network(&self, link: &Link, until: Instant) -> Result<u64, Failed> {
+        Ok(link.unary::<v1::TimeResponse>(v1::REVERT_TIME_SPEC, self, until).await?.cluster_time_ms)
+    }
+
+    fn in_process<'a>(&self, service: &'a dyn LocalService, deadline: StdInstant) -> LocalAnswer<'a, u64> {
+        // The response to a read of any key contains the time.
+        let maps = vec![MapKeys { map: String::new(), keys: vec![Bytes::from_static(&[0])] }];
+        let got = service.get_from_maps(MultiGetRequest { maps, ..MultiGetRequest::default() }, deadline);
+        Box::pin(async { Ok(got.await?.cluster_time_ms) })
+    }
+}
+
+impl Call for SwapEtcdRequest {
+    type Response = bool;
+
+    const FAILURE_IS_HARMLESS: bool = false;
+
+    async fn over_network(&self, link: &Link, until: Instant) -> Result<bool, Failed> {
+        Ok(link.unary::<v1::SwapEtcdResponse>(v1::REVERT_SWAP_ETCD_SPEC, self, until).await?.succeeded)
+    }
+
+    fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, bool> {
+        unsupported("a revert needs the client port")
+    }
+}
+
 impl Call for MembersRequest {
-    /// With whether they certainly belong to the client's cluster.
+    /// The members, and whether the server is sure that it belongs to the client's cluster.
     type Response = (MembersResponse, bool);
 
     const FAILURE_IS_HARMLESS: bool = true;
@@ -401,23 +440,7 @@ impl Call for RemoveMemberRequest {
     }
 }
 
-impl StreamingCall for ScanRequest {
-    type Message = ScanResponse;
-
-    async fn over_network(&self, link: &Link) -> Result<MessageStream<ScanResponse>, Failed> {
-        link.messages(link.channel().await?, v1::MAP_SCAN_SPEC, self).await
-    }
-
-    fn in_process<'a>(
-        &self,
-        service: &'a dyn LocalService,
-        deadline: StdInstant,
-    ) -> LocalAnswer<'a, LocalMessages<ScanResponse>> {
-        service.scan(self.clone(), deadline)
-    }
-}
-
-/// A scan whose pages follow its reader.
+/// `Ranges/Read`: a scan whose pages are requested as its reader needs them.
 pub(crate) struct Read<'a> {
     pub(crate) scan: &'a ScanRequest,
     pub(crate) first_page_bytes: u32,
@@ -444,7 +467,8 @@ impl StreamingCall for CountRequest {
     type Message = CountResponse;
 
     async fn over_network(&self, link: &Link) -> Result<MessageStream<CountResponse>, Failed> {
-        link.messages(link.channel().await?, v1::RANGES_COUNT_SPEC, self).await
+        let channel = link.channel_for(v1::RANGES_COUNT_SPEC.procedure).await?;
+        link.messages(channel, v1::RANGES_COUNT_SPEC, self).await
     }
 
     fn in_process<'a>(
@@ -476,7 +500,8 @@ impl StreamingCall for BackupRequest {
     type Message = BackupResponse;
 
     async fn over_network(&self, link: &Link) -> Result<MessageStream<BackupResponse>, Failed> {
-        link.messages(link.channel().await?, v1::CLUSTER_BACKUP_SPEC, self).await
+        let channel = link.channel_for(v1::CLUSTER_BACKUP_SPEC.procedure).await?;
+        link.messages(channel, v1::CLUSTER_BACKUP_SPEC, self).await
     }
 
     fn in_process<'a>(

@@ -53,13 +53,20 @@ struct Inner {
     written: AtomicU64,
 }
 
+#[doc(hidden)]
 impl Client {
-    /// Creates a client of a server in the same process, without a network. For an embedded node, use
-    /// `raftmap::Node::client`. It does not fail; the timeouts are the defaults.
+    /// Creates a client of a server in the same process, without a network, and with the default timeouts.
     pub fn local(service: Arc<dyn LocalService>) -> Self {
         Self::new(Servers::Local(Local(service)), Timeouts::default())
     }
 
+    /// The revision of the last write that was acknowledged to this client or a clone.
+    pub fn last_written(&self) -> u64 {
+        self.inner.written.load(Ordering::Relaxed)
+    }
+}
+
+impl Client {
     pub(crate) fn new(servers: Servers, timeouts: Timeouts) -> Self {
         let (sessions, waiting, write_limit) =
             (SessionSlot::default(), WaitingSessions::default(), WriteLimit::default());
@@ -114,12 +121,6 @@ impl Client {
 
     pub(crate) fn shares_connections_with(&self, other: &Self) -> bool {
         Arc::ptr_eq(&self.inner, &other.inner)
-    }
-
-    /// The revision of the last write that was acknowledged to this client or a clone.
-    #[doc(hidden)]
-    pub fn last_written(&self) -> u64 {
-        self.inner.written.load(Ordering::Relaxed)
     }
 
     fn identity(&self) -> usize {
@@ -323,7 +324,8 @@ impl Client {
                     sessions.forget(&sequence);
                 }
                 let next = attempts.retry(&failed).await?;
-                // With its old sequence, a held write would stop the later writes of the session.
+                // A write that waits for a turn takes a new sequence number. With its old one, the session's window
+                // could not advance, and later writes would wait, too.
                 if next == Next::NewSession || (failed.was_held() && !attempts.history.maybe_applied()) {
                     break;
                 }
@@ -346,7 +348,7 @@ async fn read_permit<'a>(
     Ok(permit.expect("the semaphore is never closed"))
 }
 
-/// A held write is not sent again with less time than this.
+/// A write that has waited in vain for a turn is not sent again with less time than this.
 const HELD_MARGIN: Duration = Duration::from_millis(500);
 
 /// The attempts of one call. Each sends the request to one server.

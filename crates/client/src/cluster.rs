@@ -19,7 +19,6 @@ pub use self::role::Role;
 pub use self::status::{MemberState, MemberStatus, Status};
 use crate::client::Client;
 use crate::error::Error;
-use crate::network::ClusterMark;
 
 impl Client {
     /// Returns the members and their addresses, as one server sees them: the leader if possible.
@@ -27,7 +26,7 @@ impl Client {
     /// # Errors
     /// [`Error::NotApplied`] if no server responded in time.
     pub async fn cluster_members(&self) -> Result<Members, Error> {
-        self.request_members().await.map(Members::of)
+        self.members().await.map(Members::of)
     }
 
     /// Returns the status of the members, as one server sees it: the leader if possible, since it has the most
@@ -37,42 +36,6 @@ impl Client {
     /// [`Error::NotApplied`] if no server responded in time.
     pub async fn cluster_status(&self) -> Result<Status, Error> {
         self.call(v1::StatusRequest::default()).await.map(Status::of)
-    }
-
-    /// Asks for the random identity of the cluster. `None`: it has none yet, or the server is in this process.
-    ///
-    /// # Errors
-    /// [`Error::NotApplied`] if no server responded in time.
-    #[doc(hidden)]
-    pub async fn cluster_identity(&self) -> Result<Option<u128>, Error> {
-        self.request_members().await?;
-        Ok(self.cluster_mark().identity.known())
-    }
-
-    /// What the client knows of its cluster's identity.
-    #[doc(hidden)]
-    pub fn cluster_mark(&self) -> ClusterMark {
-        self.servers().mark()
-    }
-
-    /// Calls `Contents/Summary`.
-    ///
-    /// # Errors
-    /// [`Error::NotApplied`] if no server responded in time, or if its version is too old.
-    #[doc(hidden)]
-    pub async fn summary(&self) -> Result<v1::SummaryResponse, Error> {
-        self.call(v1::SummaryRequest::default()).await
-    }
-
-    /// Calls `Contents/ChangeEtcd`.
-    ///
-    /// # Errors
-    /// Like any write: [`Error::NotApplied`] or [`Error::OutcomeUnknown`].
-    #[doc(hidden)]
-    pub async fn change_etcd(&self, request: v1::ChangeEtcdRequest) -> Result<v1::ChangeEtcdResponse, Error> {
-        let bytes = |change: &v1::EtcdChange| change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
-        let bytes = request.changes.iter().map(bytes).sum();
-        self.call_with_size(request, bytes).await
     }
 
     /// Adds a server, or changes the addresses of a member. Returns once the new server is a learner. It becomes a
@@ -109,26 +72,21 @@ impl Client {
     ///
     /// # Errors
     /// [`Error::NotApplied`] if no server responded in time.
-    #[deprecated(note = "use `cluster_members`")]
     pub async fn members(&self) -> Result<v1::MembersResponse, Error> {
-        self.request_members().await
-    }
-
-    /// Returns the status of the members as a message of the protocol.
-    ///
-    /// # Errors
-    /// [`Error::NotApplied`] if no server responded in time.
-    #[deprecated(note = "use `cluster_status`")]
-    pub async fn status(&self) -> Result<v1::StatusResponse, Error> {
-        self.call(v1::StatusRequest::default()).await
-    }
-
-    async fn request_members(&self) -> Result<v1::MembersResponse, Error> {
         let (members, is_own) = self.call(v1::MembersRequest::default()).await?;
         if is_own {
             self.servers().adopt(&members);
         }
         Ok(members)
+    }
+
+    /// Returns the status of the members as a message of the protocol, which has more fields than
+    /// [`Self::cluster_status`].
+    ///
+    /// # Errors
+    /// [`Error::NotApplied`] if no server responded in time.
+    pub async fn status(&self) -> Result<v1::StatusResponse, Error> {
+        self.call(v1::StatusRequest::default()).await
     }
 }
 
@@ -146,7 +104,7 @@ pub struct Members {
     pub initial_members: Vec<MemberAddresses>,
     /// The backup from which the cluster was created, if any.
     pub restored_from: Option<RestoredFrom>,
-    /// The ID of the cluster, which all of its servers share: 16 bytes; empty if the server has an older version.
+    /// The ID of the cluster, which all of its servers share: 16 bytes; empty if the server does not report it.
     pub cluster_id: Bytes,
 }
 
@@ -217,7 +175,7 @@ impl Member {
     }
 }
 
-/// For programs that pass the message of the protocol to [`Client::add_member`].
+/// Lets [`Client::add_member`] take the message of the protocol, too.
 impl From<v1::MemberAddresses> for MemberAddresses {
     fn from(addresses: v1::MemberAddresses) -> Self {
         let v1::MemberAddresses { id, peer_address, client_address } = addresses;

@@ -1,7 +1,6 @@
 //! Counts the keys of a range.
 
 use futures::{StreamExt, TryStreamExt};
-use raftmap_proto::v1::failure::Code;
 use raftmap_proto::v1::{CountRequest, CountResponse, ScanRequest};
 
 use crate::error::Error;
@@ -33,36 +32,33 @@ impl Scan<'_> {
         }
         let request = CountRequest { request_id, start, end, consistency, min_revision, map };
         let timeout = self.client.timeouts(self.timeout).call;
-        let opening = self.opening().await?;
+        let _opening = self.opening().await?;
         let (mut attempts, mut is_repeated) = (self.client.attempts(self.timeout)?, false);
         loop {
             let failed = match attempts.open(&request, self.freshness.target(), timeout).await {
                 Ok(counts) => match last_of(counts).await {
                     Ok(count) => return Ok(count),
                     Err(failed) => {
-                        // Its progress may have taken the whole timeout.
+                        // The count may have used up the timeout while it made progress, so its first retry gets a new one.
                         if !std::mem::replace(&mut is_repeated, true) {
                             attempts = self.client.attempts(self.timeout)?;
                         }
                         failed.without_effect()
                     }
                 },
-                Err(failed) if failed.cause.code == Some(Code::UNSUPPORTED) => {
-                    drop(opening);
-                    return self.count_pages().await;
-                }
                 Err(failed) => failed,
             };
             attempts.retry(&failed).await?;
         }
     }
 
+    /// Counts the keys of a scan, because `Ranges/Count` takes no limit.
     async fn count_pages(mut self) -> Result<Count, Error> {
         self.request.elements = false;
         let add = async |sum: Count, page: crate::scan::Page| {
             Ok(Count { keys: sum.keys + page.entries.len() as u64, revision: page.revision })
         };
-        self.keys_only().open_in_turn().await?.try_fold(Count::default(), add).await
+        self.keys_only().await?.try_fold(Count::default(), add).await
     }
 }
 

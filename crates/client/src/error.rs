@@ -4,11 +4,11 @@ use std::fmt;
 
 use raftmap_proto::v1::failure::Code;
 
-/// In a request: the cluster that it is meant for. In the response to `Members`: the server's cluster. In an error
-/// about another cluster: its field.
+/// The HTTP header with a cluster's identity. A request names the cluster that it is meant for, and the response to
+/// `Members` names that of the server. An error about another cluster has this name as its field.
 pub const CLUSTER_HEADER: &str = "raftmap-cluster";
 
-/// A stored key, for a message.
+/// Quotes a stored key for a message.
 pub(crate) fn quoted(key: &[u8]) -> String {
     str::from_utf8(key).map_or_else(|_| format!("\"{}\"", key.escape_ascii()), |text| format!("{text:?}"))
 }
@@ -131,7 +131,7 @@ impl AccessRefusal {
     }
 }
 
-/// A [`SetupError`], with what that has only as text.
+/// A [`SetupError`], with the kind of refusal, which that error has only as text.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SetupFailure {
     /// The error.
@@ -147,7 +147,6 @@ impl From<SetupError> for SetupFailure {
 }
 
 /// Formats an error and its sources on one line. Sources that the error's own text already contains are left out.
-#[doc(hidden)]
 pub fn with_causes(error: &dyn std::error::Error) -> String {
     let mut text = error.to_string();
     let mut next = error.source();

@@ -1,8 +1,11 @@
 //! Keeps a test from real clusters while its test server runs.
 //!
-//! Other machines, and the ports of `RAFTMAP_ENDPOINTS`, are refused in the whole process, since a test can start
-//! threads with runtimes of their own. Earlier clients of other local ports are refused only on the test's runtime:
-//! elsewhere, they may belong to a test that runs in parallel.
+//! Other machines, and the ports of `RAFTMAP_ENDPOINTS`, are refused in the whole process, since a test can start threads
+//! with runtimes of their own. A client of another local port is refused only on the test's runtime, and only if it is
+//! older than the test server. On other runtimes, it may belong to a test that runs in parallel.
+//!
+//! For example, a test server has the port 5000, and `RAFTMAP_ENDPOINTS` is `localhost:7000`. Clients of `db1:5000` and of
+//! `localhost:7000` fail. A proxy that the test starts on `localhost:6000` can be used.
 
 use std::env;
 use std::net::IpAddr;
@@ -16,7 +19,7 @@ use crate::lists::listed;
 use crate::network::Endpoint;
 
 static TESTS: Mutex<Vec<Test>> = Mutex::new(Vec::new());
-/// Saves all other programs the lock.
+/// Lets programs without a test server skip the lock.
 static HAS_TESTS: AtomicBool = AtomicBool::new(false);
 
 fn tests() -> MutexGuard<'static, Vec<Test>> {

@@ -49,6 +49,9 @@
 //! A client can be used from several tokio runtimes, for example as a static in tests. Its tasks run on the runtime on
 //! which it was created. If that shuts down, they continue on a thread of their own.
 //!
+//! The client needs servers of 0.5.0 or later. At older ones, only [`Client::backup`] and the calls for the members and
+//! their status work. All others fail with [`Code::UNSUPPORTED`].
+//!
 //! # Maps
 //!
 //! A cluster can have several maps. [`Client::map`] returns a client for one of them, which shares the connections and
@@ -85,7 +88,7 @@ mod calls;
 mod client;
 mod clock;
 pub mod cluster;
-mod cluster_settings;
+mod commands;
 mod contended;
 mod count;
 mod entry;
@@ -106,7 +109,6 @@ mod passengers;
 mod queues;
 mod read;
 mod retry;
-mod revert;
 mod scan;
 mod security;
 mod servers;
@@ -125,41 +127,35 @@ pub use backup::BackupStream;
 pub use builder::Builder;
 pub use call::Running;
 pub use client::Client;
-#[doc(hidden)]
-pub use clock::Moment;
 pub use count::Count;
 pub use entry::Entry;
 pub use environment::EnvError;
-#[doc(hidden)]
-pub use environment::certificate_names;
-#[doc(hidden)]
-#[doc(hidden)]
-pub use error::CLUSTER_HEADER;
-pub use error::{AccessRefusal, SetupFailure, with_causes};
 pub use error::{Cause, Error, SetupError};
-#[doc(hidden)]
-pub use lists::listed;
-pub use local_service::{LocalAnswer, LocalMessages, LocalService};
 pub use lock::{Lock, LockRequest};
-#[doc(hidden)]
-pub use lookup::{Lookup, look_up, look_up_within};
 pub use maps::Cleared;
-pub use network::SCANS_MAX;
-#[doc(hidden)]
-pub use network::{ClusterMark, Grpc, HttpConnection, ReportedIdentity, Socket, connect_to_host, set_login};
 pub use outside::outside_transaction;
 pub use raftmap_proto::v1::failure::Code;
 /// Messages of the protocol, for [`Client::members`] and [`Client::status`]. Use the types of [`cluster`] instead.
 pub use raftmap_proto::v1::{MemberAddresses, MemberStatus, MembersResponse, StatusResponse};
 pub use read::{Get, GetMany, Values};
-pub use scan::{Entries, Page, Pages, Scan};
+pub use scan::{Entries, Page, Pages, SCANS_MAX, Scan};
 pub use security::{Identity, Security, Tls};
-#[doc(hidden)]
-pub use session::{Sequence, SessionSlot};
 pub use timeouts::{DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_TIMEOUT, TIMEOUT_MAX};
 pub use txn::{CompareAndSwap, Expected, Operation, OperationResult, Swap, Txn, TxnAnswer};
 pub use typed::{Map, MapError};
-#[doc(hidden)]
-pub use validity::explain_certificate_dates;
 pub use watch::{Change, ChangeKind, Changes, Mirror, MirrorRequest, Watch, Watching};
 pub use write::{Delete, DeleteMany, Deleted, DeletedMany, Put, PutMany, Written, WrittenMany};
+
+// Only raftmap's own crates use these items. They can change in any release.
+#[doc(hidden)]
+pub use self::{
+    clock::Moment,
+    environment::certificate_names,
+    error::{AccessRefusal, CLUSTER_HEADER, SetupFailure, with_causes},
+    lists::listed,
+    local_service::{LocalAnswer, LocalMessages, LocalService},
+    lookup::{Lookup, look_up, look_up_within},
+    network::{ClusterMark, Grpc, HttpConnection, ReportedIdentity, Socket, connect_to_host, set_login},
+    session::{Sequence, SessionSlot},
+    validity::explain_certificate_dates,
+};

@@ -21,7 +21,7 @@ pub type LocalAnswer<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + 
 /// A stream of messages from a [`LocalService`]. It ends after the last message or a failure.
 pub type LocalMessages<T> = Pin<Box<dyn Stream<Item = Result<T, Failure>> + Send>>;
 
-/// A server in the same process, for [`Client::local`](crate::Client::local). `raftmap::Node` implements it.
+/// A server in the same process, for [`Client::local`](crate::Client::local). An embedded node implements it.
 ///
 /// The methods have the meaning of the calls in `map.proto` and `cluster.proto`. Messages are passed without encoding.
 /// The server must respond to each request by its deadline, if only with a failure, and must forward requests to the
@@ -37,95 +37,61 @@ pub trait LocalService: Send + Sync + 'static {
         deadline: Instant,
     ) -> LocalAnswer<'_, OpenSessionResponse>;
 
-    /// `Scan`. The deadline applies to the first page.
-    fn scan(&self, request: ScanRequest, deadline: Instant) -> LocalAnswer<'_, LocalMessages<ScanResponse>>;
-
-    /// Like [`Self::scan`], with pages that grow from this size on. By default, it ignores the size.
-    #[doc(hidden)]
+    /// `Ranges/Read`, with pages that grow from `first_page_bytes` on. The deadline applies to the first page.
     fn read(
         &self,
         request: ScanRequest,
-        _first_page_bytes: u32,
+        first_page_bytes: u32,
         deadline: Instant,
-    ) -> LocalAnswer<'_, LocalMessages<ScanResponse>> {
-        self.scan(request, deadline)
-    }
+    ) -> LocalAnswer<'_, LocalMessages<ScanResponse>>;
 
-    /// `Ranges/Count`. The deadline applies to the first message. By default, returns [`Code::UNSUPPORTED`].
-    #[doc(hidden)]
+    /// `Ranges/Count`. The deadline applies to the first message.
     fn count(
         &self,
-        _request: CountRequest,
-        _deadline: Instant,
-    ) -> LocalAnswer<'_, LocalMessages<CountResponse>> {
-        unsupported("this server does not count keys")
-    }
+        request: CountRequest,
+        deadline: Instant,
+    ) -> LocalAnswer<'_, LocalMessages<CountResponse>>;
 
-    /// `Transactions/Get`, or `Hold` if it `holds`. By default, returns [`Code::UNSUPPORTED`].
-    #[doc(hidden)]
-    fn get_from_maps(
-        &self,
-        _request: MultiGetRequest,
-        _holds: bool,
-        _deadline: Instant,
-    ) -> LocalAnswer<'_, MultiGetResponse> {
-        unsupported("this server has no transactions over several maps")
-    }
+    /// `Transactions/Get`.
+    fn get_from_maps(&self, request: MultiGetRequest, deadline: Instant)
+    -> LocalAnswer<'_, MultiGetResponse>;
 
-    /// `Turns/Take`. By default, returns [`Code::UNSUPPORTED`].
-    #[doc(hidden)]
-    fn take_turn(&self, _request: TakeTurnRequest, _deadline: Instant) -> LocalAnswer<'_, MultiGetResponse> {
-        unsupported("this server has no turns with a chosen ID")
-    }
+    /// `Turns/Take`.
+    fn take_turn(&self, request: TakeTurnRequest, deadline: Instant) -> LocalAnswer<'_, MultiGetResponse>;
 
-    /// `Transactions/Commit`. By default, returns [`Code::UNSUPPORTED`].
-    #[doc(hidden)]
+    /// `Transactions/Commit`.
     fn commit_to_maps(
         &self,
-        _request: MultiCommitRequest,
-        _deadline: Instant,
-    ) -> LocalAnswer<'_, MultiCommitResponse> {
-        unsupported("this server has no transactions over several maps")
-    }
+        request: MultiCommitRequest,
+        deadline: Instant,
+    ) -> LocalAnswer<'_, MultiCommitResponse>;
 
-    /// `RangeTransactions/Get`. By default, returns [`Code::UNSUPPORTED`].
-    #[doc(hidden)]
+    /// `RangeTransactions/Get`.
     fn get_with_ranges(
         &self,
-        _request: RangeGetRequest,
-        _deadline: Instant,
-    ) -> LocalAnswer<'_, RangeGetResponse> {
-        unsupported("this server has no ranges in transactions")
-    }
+        request: RangeGetRequest,
+        deadline: Instant,
+    ) -> LocalAnswer<'_, RangeGetResponse>;
 
-    /// `RangeTransactions/Commit`. By default, returns [`Code::UNSUPPORTED`].
-    #[doc(hidden)]
+    /// `RangeTransactions/Commit`.
     fn commit_with_ranges(
         &self,
-        _request: RangeCommitRequest,
-        _deadline: Instant,
-    ) -> LocalAnswer<'_, MultiCommitResponse> {
-        unsupported("this server has no ranges in transactions")
-    }
+        request: RangeCommitRequest,
+        deadline: Instant,
+    ) -> LocalAnswer<'_, MultiCommitResponse>;
 
-    /// `Watch`. The deadline applies to the first message. By default, returns [`Code::UNSUPPORTED`].
+    /// `Watch`. The deadline applies to the first message.
     fn watch(
         &self,
-        _request: WatchRequest,
-        _deadline: Instant,
-    ) -> LocalAnswer<'_, LocalMessages<WatchResponse>> {
-        unsupported("this server cannot be watched")
-    }
+        request: WatchRequest,
+        deadline: Instant,
+    ) -> LocalAnswer<'_, LocalMessages<WatchResponse>>;
 
-    /// `Maps`. By default, returns [`Code::UNSUPPORTED`].
-    fn maps(&self, _request: MapsRequest, _deadline: Instant) -> LocalAnswer<'_, MapsResponse> {
-        unsupported("this server does not list maps")
-    }
+    /// `Maps`.
+    fn maps(&self, request: MapsRequest, deadline: Instant) -> LocalAnswer<'_, MapsResponse>;
 
-    /// `ImportEtcd`. By default, returns [`Code::UNSUPPORTED`].
-    fn import_etcd(&self, _request: ImportEtcdRequest, _deadline: Instant) -> LocalAnswer<'_, ()> {
-        unsupported("this server has no map for etcd's clients")
-    }
+    /// `ImportEtcd`.
+    fn import_etcd(&self, request: ImportEtcdRequest, deadline: Instant) -> LocalAnswer<'_, ()>;
 
     /// `Members`.
     fn members(&self, request: MembersRequest, deadline: Instant) -> LocalAnswer<'_, MembersResponse>;
@@ -151,7 +117,7 @@ pub trait LocalService: Send + Sync + 'static {
     fn stopped(&self) -> Option<String>;
 }
 
-/// The default response of methods that older implementations of the trait lack.
+/// The response to a call that only the client port serves.
 pub(crate) fn unsupported<T: Send + 'static>(reason: &str) -> LocalAnswer<'static, T> {
     let failure = Failure {
         reason: reason.to_owned(),

@@ -4,6 +4,10 @@
 //! that took it, so each holder has a higher token than the one before. Programs without this client can use the same
 //! locks, because a lock is only that key.
 //!
+//! A holder regards its lock as lost before the servers let it expire. For example, with a lease time of 15 s, it takes
+//! the lock at 0 s, and sends a renewal at 5 s. If that has not succeeded at 10 s, the lock counts as lost. No other
+//! program gets it before 15 s, so the holder has 5 s to stop its work.
+//!
 //! Locks need no leases, with which one missed renewal would delete all keys that share a lease.
 
 use std::future::IntoFuture;
@@ -448,11 +452,7 @@ mod tests {
 
     use raftmap_proto::v1::tagged_request::Request;
     use raftmap_proto::v1::tagged_response::Response;
-    use raftmap_proto::v1::{
-        AddMemberRequest, BackupRequest, BackupResponse, MembersRequest, MembersResponse, OpenSessionRequest,
-        OpenSessionResponse, OperationResult, RemoveMemberRequest, ScanRequest, ScanResponse, StatusRequest,
-        StatusResponse, TxnResponse,
-    };
+    use raftmap_proto::v1::{self, OpenSessionRequest, OpenSessionResponse, OperationResult, TxnResponse};
 
     use super::*;
     use crate::clock::tests::suspend;
@@ -487,6 +487,15 @@ mod tests {
         Box::pin(pending())
     }
 
+    /// Implements calls that a lock does not make.
+    macro_rules! unanswered {
+        ($($method:ident($request:ty) -> $response:ty;)*) => {$(
+            fn $method(&self, _: $request, _: Instant) -> LocalAnswer<'_, $response> {
+                never()
+            }
+        )*};
+    }
+
     impl LocalService for Server {
         fn ask(&self, request: Request, _: Instant) -> LocalAnswer<'_, Response> {
             let Request::Txn(txn) = request else { return never() };
@@ -508,28 +517,30 @@ mod tests {
             Box::pin(ready(Ok(OpenSessionResponse { session_id: 1, max_in_flight: 8, ..Default::default() })))
         }
 
-        fn scan(&self, _: ScanRequest, _: Instant) -> LocalAnswer<'_, LocalMessages<ScanResponse>> {
+        fn read(
+            &self,
+            _: v1::ScanRequest,
+            _: u32,
+            _: Instant,
+        ) -> LocalAnswer<'_, LocalMessages<v1::ScanResponse>> {
             never()
         }
 
-        fn members(&self, _: MembersRequest, _: Instant) -> LocalAnswer<'_, MembersResponse> {
-            never()
-        }
-
-        fn status(&self, _: StatusRequest, _: Instant) -> LocalAnswer<'_, StatusResponse> {
-            never()
-        }
-
-        fn add_member(&self, _: AddMemberRequest, _: Instant) -> LocalAnswer<'_, ()> {
-            never()
-        }
-
-        fn remove_member(&self, _: RemoveMemberRequest, _: Instant) -> LocalAnswer<'_, ()> {
-            never()
-        }
-
-        fn backup(&self, _: BackupRequest, _: Instant) -> LocalAnswer<'_, LocalMessages<BackupResponse>> {
-            never()
+        unanswered! {
+            count(v1::CountRequest) -> LocalMessages<v1::CountResponse>;
+            get_from_maps(v1::MultiGetRequest) -> v1::MultiGetResponse;
+            take_turn(v1::TakeTurnRequest) -> v1::MultiGetResponse;
+            commit_to_maps(v1::MultiCommitRequest) -> v1::MultiCommitResponse;
+            get_with_ranges(v1::RangeGetRequest) -> v1::RangeGetResponse;
+            commit_with_ranges(v1::RangeCommitRequest) -> v1::MultiCommitResponse;
+            watch(v1::WatchRequest) -> LocalMessages<v1::WatchResponse>;
+            maps(v1::MapsRequest) -> v1::MapsResponse;
+            import_etcd(v1::ImportEtcdRequest) -> ();
+            members(v1::MembersRequest) -> v1::MembersResponse;
+            status(v1::StatusRequest) -> v1::StatusResponse;
+            add_member(v1::AddMemberRequest) -> ();
+            remove_member(v1::RemoveMemberRequest) -> ();
+            backup(v1::BackupRequest) -> LocalMessages<v1::BackupResponse>;
         }
 
         fn stopped(&self) -> Option<String> {

@@ -17,8 +17,8 @@ use tokio::time::timeout;
 
 /// How long after a lookup the next one starts at the earliest.
 const REUSED_FOR: Duration = Duration::from_secs(1);
-/// How long a running lookup holds back the earlier answer. A working name server responds sooner.
-const PATIENCE: Duration = Duration::from_millis(100);
+/// How long callers wait for a running lookup before they use the earlier answer. A working name server responds sooner.
+const NEWER_ANSWER_WAIT: Duration = Duration::from_millis(100);
 /// How often a blocking lookup checks for the result.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// Beyond this number, the name that was looked up longest ago is forgotten.
@@ -43,9 +43,9 @@ struct Known {
 
 impl Known {
     /// How long a caller still waits for the running lookup; `None`: until it ends.
-    fn patience(&self) -> Option<Duration> {
+    fn wait_left(&self) -> Option<Duration> {
         let Some(since) = self.running_since else { return Some(Duration::ZERO) };
-        (!self.addresses.is_empty()).then(|| PATIENCE.saturating_sub(since.elapsed()))
+        (!self.addresses.is_empty()).then(|| NEWER_ANSWER_WAIT.saturating_sub(since.elapsed()))
     }
 
     /// Why there is no current answer.
@@ -133,7 +133,7 @@ impl Lookup {
     /// # Errors
     /// If the name has never had an address. The message names the lookup.
     pub async fn addresses(&mut self, wait_max: Duration) -> Result<Vec<SocketAddr>, String> {
-        let wait = self.known.borrow().patience().map_or(wait_max, |patience| patience.min(wait_max));
+        let wait = self.known.borrow().wait_left().map_or(wait_max, |left| left.min(wait_max));
         if !wait.is_zero() {
             let _timed_out = timeout(wait, self.end()).await;
         }
@@ -197,7 +197,7 @@ pub async fn look_up(host: &str, port: u16) -> Result<Vec<SocketAddr>, String> {
 pub fn look_up_within(host: &str, port: u16, timeout: Duration) -> Result<Vec<SocketAddr>, String> {
     let lookup = Lookup::start(host, port);
     let began = Instant::now();
-    while lookup.known.borrow().patience() != Some(Duration::ZERO) && began.elapsed() < timeout {
+    while lookup.known.borrow().wait_left() != Some(Duration::ZERO) && began.elapsed() < timeout {
         thread::sleep(POLL_INTERVAL);
     }
     lookup.latest()
@@ -243,7 +243,7 @@ pub(crate) mod tests {
         let [old, new] = ["127.0.0.2:7", "127.0.0.3:7"].map(|address| vec![address.parse().unwrap()]);
         let first = pending(HOST);
         let mut lookup = Lookup::start(HOST, 7);
-        let error = lookup.addresses(PATIENCE).await.unwrap_err();
+        let error = lookup.addresses(NEWER_ANSWER_WAIT).await.unwrap_err();
         assert!(error.starts_with("the lookup of kept.test is slow"), "{error}");
         assert_eq!(why_unresolved(HOST), Some(error));
         first.send(Ok(old.clone())).unwrap();

@@ -23,7 +23,7 @@ impl Client {
     /// map has the empty name.
     ///
     /// # Errors
-    /// [`Error::NotApplied`] if no server responded in time, or the cluster has servers of an older version.
+    /// [`Error::NotApplied`] if no server responded in time.
     pub async fn maps(&self) -> Result<Vec<String>, Error> {
         Ok(self.call(v1::MapsRequest::default()).await?.maps)
     }

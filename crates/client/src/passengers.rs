@@ -1,4 +1,7 @@
-//! The updates of one client that wait for a key. The one whose turn it is takes the others along as *passengers*.
+//! The updates of one client that wait for a key.
+//!
+//! The update that reaches the front of the key's queue takes the others along as *passengers*, so that they share its
+//! read and its commit. `typed/update.rs` has an example.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -31,7 +34,7 @@ pub(crate) struct Passengers(Mutex<Waiting>);
 
 #[derive(Default)]
 struct Waiting {
-    /// In the order of their arrival. None is empty.
+    /// The passengers of each key, by the number of their arrival. A key without any has no entry.
     by_key: HashMap<Name, BTreeMap<u64, Passenger>>,
     arrivals: u64,
 }

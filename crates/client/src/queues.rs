@@ -1,7 +1,10 @@
 //! The calls of one client that would conflict wait for each other, in the order of their arrival.
 //!
-//! Two calls conflict only if one writes a key that the other reads. So payments that read one price run at once, and a
-//! change of the price waits for those that came before it.
+//! A call waits only for earlier calls, so there is no deadlock. It waits for one only if either of the two writes a key
+//! that the other reads.
+//!
+//! For example, payments 1 and 2 read a price, call 3 changes it, and payment 4 reads it. The first two run at once. Call 3
+//! waits for both, and payment 4 waits for call 3, so that a stream of payments cannot starve it.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -48,7 +51,7 @@ pub(crate) struct Queues(Mutex<ByKey>);
 #[derive(Default)]
 struct ByKey {
     queues: HashMap<Name, Queue>,
-    /// By the number of their arrival.
+    /// Wakes each call, by the number of its arrival.
     calls: BTreeMap<u64, Arc<Notify>>,
     arrivals: u64,
 }
@@ -73,7 +76,8 @@ impl Queues {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether writing these keys would make another call conflict, although the writer's place does not show them.
+    /// Whether another queued call reads one of the `written` keys, for which the writer has not queued at its `own`
+    /// place. The write would then make that call conflict.
     pub(super) fn would_overtake(&self, written: &[Name], own: Option<&Place<'_>>) -> bool {
         let (by_key, number) = (self.lock(), own.map(|own| own.number));
         let mut queues = written.iter().filter_map(|name| by_key.queues.get(name));
@@ -99,8 +103,8 @@ impl Queues {
         Some(place)
     }
 
-    /// Joins all queues at once, so that a call waits only for earlier ones. One key after the other, each wait would
-    /// include those of the calls before it, and multiply.
+    /// Joins all queues at once, so that a call waits only for earlier ones. If calls took their keys one by one, each
+    /// would block its first key while it waits for the second, and the waits would multiply.
     fn join(&self, keys: Keys, now: Instant, woken: &Arc<Notify>) -> Place<'_> {
         let mut by_key = self.lock();
         by_key.arrivals += 1;
@@ -145,7 +149,9 @@ impl Place<'_> {
     }
 }
 
-/// Removes a call from one side of a queue. Returns the calls of the `other` side that have waited only for it there.
+/// Removes a call from the readers or the writers of a key. Returns the calls of the `other` side that this unblocks.
+///
+/// For example, the writers are 1 and 5, and the readers 2, 3 and 6. If 1 leaves, this returns 2 and 3.
 fn leave<'a>(
     own: &mut BTreeSet<u64>,
     other: &'a BTreeSet<u64>,

@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use raftmap_proto::v1::failure::Code;
 use raftmap_proto::v1::{ScanRequest, ScanResponse};
-use tokio::sync::{OwnedSemaphorePermit, SemaphorePermit};
+use tokio::sync::SemaphorePermit;
 
 use crate::call::{Running, freshness_options, timeout_option};
 use crate::calls::Read;
@@ -18,9 +18,12 @@ use crate::client::Client;
 use crate::entry::Entry;
 use crate::error::{Cause, Error};
 use crate::messages::Messages;
-use crate::network::{PAGE_BYTES_MAX, Progress, SCANS_MAX, SMALL_PAGE_BYTES};
+use crate::network::{PAGE_BYTES_MAX, Progress, SMALL_PAGE_BYTES};
 use crate::read::Freshness;
 use crate::retry::{Failed, Next};
+
+/// A size for a semaphore with which a program limits its own scans; the client itself does not limit open scans.
+pub const SCANS_MAX: usize = 8;
 
 impl Client {
     /// Scans all entries in key order, or a part of them if [`Scan::prefix`], [`Scan::start`] or [`Scan::end`] are
@@ -112,19 +115,15 @@ impl Scan<'_> {
         ScanRequest { consistency: consistency.into(), min_revision, ..self.request.clone() }
     }
 
-    /// Begins with a small page. Not for callers of [`Pages::next_page`], who may expect a short range in one page.
+    /// Begins with a small page. This is not the default, because a caller of [`Pages::next_page`] may expect a short
+    /// range in one page.
     pub(crate) fn for_single_entries(self) -> Self {
         Self { first_page_bytes: SMALL_PAGE_BYTES, ..self }
     }
 
-    /// Like awaiting the scan, but waits within its timeout if too many are open at older servers.
-    pub(crate) async fn open_in_turn(self) -> Result<Pages, Error> {
-        self.open(true).await
-    }
-
     /// Opens the scan at a server and waits for the first page. Until that has arrived, the scan can still move to
     /// another server, because it is not yet bound to one server's snapshot.
-    async fn open(self, waits_for_permit: bool) -> Result<Pages, Error> {
+    async fn open(self) -> Result<Pages, Error> {
         if self.resumes && self.request.elements {
             let reason = "a scan with elements cannot resume".to_owned();
             return Err(Error::NotApplied(Box::new(Cause {
@@ -133,19 +132,14 @@ impl Scan<'_> {
                 ..Cause::default()
             })));
         }
-        let mut opening = self.opening().await?;
+        let opening = self.opening().await?;
         let (request, progress, target) = (self.request(), Progress::default(), self.freshness.target());
         let (page_timeout, mut attempts) =
             (self.client.timeouts(self.timeout).call, self.client.attempts(self.timeout)?);
         let read = Read { scan: &request, first_page_bytes: self.first_page_bytes, progress: &progress };
-        let (pages, permit) = loop {
+        let pages = loop {
             match attempts.open(&read, target, page_timeout).await {
-                Ok(pages) => break (pages, None),
-                Err(failed) if failed.cause.code == Some(Code::UNSUPPORTED) => {
-                    drop(opening.take());
-                    let permit = self.permit(waits_for_permit).await?;
-                    break (self.client.open(&request, target, self.timeout, page_timeout).await?, permit);
-                }
+                Ok(pages) => break pages,
                 Err(failed) => attempts.retry(&failed).await?,
             };
         };
@@ -153,7 +147,7 @@ impl Scan<'_> {
         let Self { client, freshness, timeout, resumes, .. } = self;
         let may_resume = !request.elements;
         let rest = resumes.then(|| Box::new(Rest { client: client.clone(), request, freshness, timeout }));
-        Ok(Pages { pages, progress, state: State::Reading, rest, may_resume, _permit: permit })
+        Ok(Pages { pages, progress, state: State::Reading, rest, may_resume })
     }
 
     /// Waits behind the client's other scans that have no page yet, and its counts.
@@ -166,19 +160,6 @@ impl Scan<'_> {
             let cause = Cause { reason: reason.to_owned(), code: Some(Code::OVERLOADED), ..Cause::default() };
             Error::NotApplied(Box::new(cause))
         })
-    }
-
-    /// An older server sends pages that nobody has asked for, which take room in the connection's window.
-    async fn permit(&self, waits: bool) -> Result<Option<OwnedSemaphorePermit>, Error> {
-        let Some(scans) = self.client.servers().scans() else { return Ok(None) };
-        let permit = match waits {
-            true => {
-                let timeout = self.client.timeouts(self.timeout).call;
-                tokio::time::timeout(timeout, scans.acquire_owned()).await.ok().and_then(Result::ok)
-            }
-            false => scans.try_acquire_owned().ok(),
-        };
-        permit.ok_or_else(too_many_scans).map(Some)
     }
 }
 
@@ -205,9 +186,9 @@ impl Rest {
 
     fn open(self) -> Running<'static, Pages> {
         let Self { client, request, freshness, timeout } = self;
-        Box::pin(async move {
-            Scan { request, freshness, timeout, resumes: true, ..client.scan() }.open(true).await
-        })
+        Box::pin(
+            async move { Scan { request, freshness, timeout, resumes: true, ..client.scan() }.open().await },
+        )
     }
 }
 
@@ -216,19 +197,8 @@ impl<'a> IntoFuture for Scan<'a> {
     type IntoFuture = Running<'a, Pages>;
 
     fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.open(false))
+        Box::pin(self.open())
     }
-}
-
-fn too_many_scans() -> Error {
-    Error::NotApplied(Box::new(Cause {
-        reason: format!(
-            "this client has {SCANS_MAX} open scans, which is the limit: finish or drop one first"
-        ),
-        code: Some(Code::OVERLOADED),
-        limit: SCANS_MAX as u64,
-        ..Cause::default()
-    }))
 }
 
 /// Some entries of a scan, in scan order.
@@ -259,7 +229,6 @@ pub struct Pages {
     state: State,
     rest: Option<Box<Rest>>,
     may_resume: bool,
-    _permit: Option<OwnedSemaphorePermit>,
 }
 
 enum State {
@@ -343,7 +312,7 @@ impl Stream for Pages {
             let may_pass = failed.next != Next::End
                 || matches!(failed.cause.code, Some(Code::SCAN_LOST | Code::UNAUTHENTICATED));
             match self.rest.take().filter(|_| may_pass) {
-                Some(rest) => (self.state, self._permit) = (State::Resuming(Mutex::new(rest.open())), None),
+                Some(rest) => self.state = State::Resuming(Mutex::new(rest.open())),
                 None => {
                     let mut cause = Cause { attempts: 1, ..*failed.cause };
                     if may_pass && self.may_resume {

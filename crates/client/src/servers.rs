@@ -102,14 +102,6 @@ impl Servers {
             Self::Local(_) => None,
         }
     }
-
-    /// The permits for scans, if their number is limited.
-    pub(crate) fn scans(&self) -> Option<Arc<Semaphore>> {
-        match self {
-            Self::Remote { cluster, .. } => Some(cluster.scans()),
-            Self::Local(_) => None,
-        }
-    }
 }
 
 impl Server {

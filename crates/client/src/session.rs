@@ -3,6 +3,9 @@
 //! The servers keep the responses of a session from the lowest sequence number that the client still needs, up to a
 //! maximum count. So the limit is not on how many writes are in flight, but on the distance between their sequence
 //! numbers: a slow write delays those that are far ahead of it.
+//!
+//! For example, a session allows 3 writes. Write 1 is slow, and writes 2 and 3 have ended. Write 4 must wait, because
+//! the servers still keep three responses. Once write 1 ends, write 4 is sent with `acknowledged_below` = 4.
 
 use std::collections::VecDeque;
 use std::future::Future;

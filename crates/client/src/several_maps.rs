@@ -1,29 +1,35 @@
-//! The calls of the services `Transactions`, `RangeTransactions` and `Turns`: reads and commits over several maps, and turns at the leader.
+//! Reads and commits over several maps, and turns: the services `Transactions`, `RangeTransactions` and `Turns`.
+//!
+//! During a *turn*, the leader holds back other writes to its keys. So the client ends every turn that it may have got,
+//! even if it never learns that it has. For that, the client chooses the ID of a turn before it asks.
+//!
+//! For example, an attempt asks for the turn 17, and its response is lost. The next attempt ends 17 with an empty commit,
+//! and asks for the turn 42. If the caller is cancelled now, 42 ends in the same way. Otherwise its commit ends 42.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use raftmap_proto::v1::failure::Code;
 use raftmap_proto::v1::{
     KeyRange, MapChanges, MapKeys, MapRange, MultiCommitRequest, MultiGetRequest, MultiGetResponse,
     RangeCommitRequest, RangeCondition, RangeGetRequest, RangeGetResponse, RangeState, TURNS_TAKE_SPEC,
     TakeTurnRequest, TurnKeys,
 };
-
-use crate::call::unexpected_read_answer;
 use tokio::time::Instant;
 
-use crate::calls::{Call, MultiGet};
+use crate::call::{Running, unexpected_read_answer};
+use crate::calls::Call;
 use crate::client::Client;
 use crate::entry::Entry;
-use crate::error::{Cause, Error};
+use crate::error::Error;
 use crate::local_service::{LocalAnswer, LocalService};
 use crate::network::Link;
 use crate::queues::{Keys, Name};
 use crate::retry::Failed;
+use crate::txn::Operation;
 
 /// Keys of several maps, at one revision.
+#[derive(Default)]
 pub(crate) struct Snapshot {
     pub(crate) revision: u64,
     pub(crate) entries: Vec<Option<Entry>>,
@@ -41,17 +47,23 @@ impl Snapshot {
     }
 }
 
-impl MultiGet {
-    fn of(names: &[Name], holds: bool) -> Self {
-        let maps = names.chunk_by(|one, other| one.0 == other.0).map(|names| MapKeys {
-            map: names[0].0.to_string(),
-            keys: names.iter().map(|(_, key)| key.clone()).collect(),
-        });
-        Self { request: MultiGetRequest { maps: maps.collect(), ..MultiGetRequest::default() }, holds }
-    }
+/// The result of a commit.
+pub(crate) enum CommitOutcome {
+    Written,
+    /// A condition did not hold. The snapshot has the current entries, if the response contained them.
+    Conflict(Option<Snapshot>),
 }
 
-/// While it lasts, the leader holds back other writes to its keys. It ends with a commit, or when it is dropped.
+/// Groups sorted `names` by their maps.
+fn by_map(names: &[Name]) -> Vec<MapKeys> {
+    let maps = names.chunk_by(|one, other| one.0 == other.0).map(|names| MapKeys {
+        map: names[0].0.to_string(),
+        keys: names.iter().map(|(_, key)| key.clone()).collect(),
+    });
+    maps.collect()
+}
+
+/// A turn that this client has taken. It ends with a commit, or when it is dropped.
 pub(crate) struct LeaderTurn {
     client: Client,
     /// 0 after it has ended.
@@ -69,7 +81,7 @@ impl Drop for LeaderTurn {
     }
 }
 
-/// `Turns/Take`. Each attempt has a turn of its own, so that the end of one cannot hit the next.
+/// `Turns/Take`. Each attempt has its own ID, because the end of a failed attempt's turn may arrive after the next one.
 struct TakeTurn {
     client: Client,
     maps: Vec<TurnKeys>,
@@ -85,6 +97,7 @@ impl AskedTurn {
         std::mem::replace(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), turn)
     }
 
+    /// Forgets the turn without ending it.
     fn disown(&self) {
         self.replace(None).iter_mut().for_each(|turn| turn.id = 0);
     }
@@ -119,7 +132,8 @@ impl Call for TakeTurn {
 impl Client {
     /// Reads keys whose `names` are sorted.
     pub(crate) async fn get_from_maps(&self, names: &[Name], timeout: Duration) -> Result<Snapshot, Error> {
-        Snapshot::of(self.call_within(MultiGet::of(names, false), timeout).await?, names, None)
+        let request = MultiGetRequest { maps: by_map(names), ..MultiGetRequest::default() };
+        Snapshot::of(self.call_within(request, timeout).await?, names, None)
     }
 
     /// Like [`Self::get_from_maps`], with the state of each range.
@@ -132,8 +146,8 @@ impl Client {
         if ranges.is_empty() {
             return Ok((self.get_from_maps(names, timeout).await?, Vec::new()));
         }
-        let (maps, count) = (MultiGet::of(names, false).request.maps, ranges.len());
-        let request = RangeGetRequest { maps, ranges, ..RangeGetRequest::default() };
+        let count = ranges.len();
+        let request = RangeGetRequest { maps: by_map(names), ranges, ..RangeGetRequest::default() };
         let RangeGetResponse { revision, results, cluster_time_ms, ranges, .. } =
             self.call_within(request, timeout).await?;
         if ranges.len() != count {
@@ -143,7 +157,7 @@ impl Client {
         Ok((Snapshot::of(got, names, None)?, ranges))
     }
 
-    /// Waits for a turn, and reads the keys that are to be read in it, but not its ranges.
+    /// Waits for a turn on `keys` and `ranges`. Returns the entries of `keys.read`; the caller reads the ranges itself.
     pub(crate) async fn take_turn(
         &self,
         keys: &Keys,
@@ -159,26 +173,19 @@ impl Client {
         let maps = maps.into_iter().map(|(map, keys)| TurnKeys { map: map.to_owned(), ..keys }).collect();
         let take = TakeTurn { client: self.clone(), maps, asked: Arc::default() };
         let asked = Arc::clone(&take.asked);
-        let got = match self.call_within(take, timeout).await {
-            // Servers before 0.5.0 choose the ID themselves.
-            Err(error) if is_unsupported(&error) && ranges.is_empty() => {
-                asked.disown();
-                self.call_within(MultiGet::of(&keys.read, true), timeout).await?
-            }
-            got => got?,
-        };
+        let got = self.call_within(take, timeout).await?;
         asked.disown();
         let turn = (got.turn != 0).then(|| LeaderTurn { client: self.clone(), id: got.turn });
         Snapshot::of(got, &keys.read, turn)
     }
 
-    /// Applies the changes once, if their conditions hold, and returns whether they did.
+    /// Applies the changes once, if their conditions hold. This ends `turn` in either case.
     pub(crate) async fn commit_to_maps(
         &self,
         maps: Vec<MapChanges>,
         ranges: Vec<RangeCondition>,
         mut turn: Option<LeaderTurn>,
-    ) -> Result<bool, Error> {
+    ) -> Result<CommitOutcome, Error> {
         let id = turn.as_ref().map_or(0, |it| it.id);
         let response = if ranges.is_empty() {
             self.write(&mut MultiCommitRequest { maps, turn: id, ..Default::default() }, None).await?
@@ -186,19 +193,36 @@ impl Client {
             self.write(&mut RangeCommitRequest { maps, ranges, turn: id, ..Default::default() }, None).await?
         };
         turn.iter_mut().for_each(|ended| ended.id = 0);
-        Ok(response.succeeded)
+        Ok(if response.succeeded { CommitOutcome::Written } else { CommitOutcome::Conflict(None) })
     }
-}
 
-pub(crate) fn is_unsupported(error: &Error) -> bool {
-    !error.maybe_applied() && error.cause().code == Some(Code::UNSUPPORTED)
-}
-
-/// An older server only says that it does not know the call.
-pub(crate) fn needing_newer_servers(error: Error, feature: &str) -> Error {
-    if !is_unsupported(&error) {
-        return error;
+    /// Like [`Self::commit_to_maps`], for this client's own map. Without a turn, it sends `Map/Txn`, which shares the
+    /// pipeline with other calls, and returns the entries of `names` with a conflict.
+    pub(crate) async fn commit_in_map(
+        &self,
+        changes: MapChanges,
+        names: &[Name],
+        turn: Option<LeaderTurn>,
+    ) -> Result<CommitOutcome, Error> {
+        if turn.is_some() {
+            // Boxed because turns are rare: otherwise this future would enlarge the future of every update.
+            let commit: Running<'_, CommitOutcome> =
+                Box::pin(self.commit_to_maps(vec![changes], Vec::new(), turn));
+            return commit.await;
+        }
+        let mut txn = self.txn().with_changes(changes);
+        for (_, key) in names {
+            txn = txn.otherwise(Operation::get(key.clone()));
+        }
+        let answer = txn.await?;
+        if answer.succeeded {
+            return Ok(CommitOutcome::Written);
+        }
+        let entries = answer.results.into_iter().map(|result| result.entry).collect();
+        Ok(CommitOutcome::Conflict(Some(Snapshot {
+            revision: answer.revision,
+            entries,
+            ..Snapshot::default()
+        })))
     }
-    let reason = format!("{feature} need newer servers: upgrade all servers of the cluster");
-    Error::NotApplied(Box::new(Cause { reason, ..error.cause().clone() }))
 }

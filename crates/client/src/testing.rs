@@ -149,11 +149,7 @@ fn read_output(out: ChildStdout, err: ChildStderr, report: oneshot::Sender<io::R
     let first = BufReader::new(out).lines().map_while(Result::ok).next();
     let Some(line) = first else {
         let said = errors.collect::<Vec<_>>().join("\n");
-        let reason = match said.contains("'--for-test'") {
-            true => format!("it is older than 0.4.0: {HOW_TO_GET_IT}"),
-            false => format!("it has exited: {said}"),
-        };
-        return drop(report.send(Err(io::Error::other(reason))));
+        return drop(report.send(Err(io::Error::other(format!("it has exited: {said}")))));
     };
     let is_no_server =
         |_| io::Error::other(format!("it printed {line:?} instead of its addresses: {HOW_TO_GET_IT}"));

@@ -85,7 +85,6 @@ impl Operation {
     }
 
     /// Sets a key that expires after `ttl_ms` milliseconds of cluster time; 0 means never.
-    #[deprecated(note = "use `put_with_ttl`, or `put` for a key that stays")]
     pub fn put_expiring(key: impl Into<Bytes>, value: impl Into<Bytes>, ttl_ms: u64) -> Self {
         Self(operation::Operation::Put(PutEntry { key: key.into(), value: value.into(), ttl_ms }))
     }
@@ -317,8 +316,7 @@ impl Txn<'_> {
         let until = Moment::now() + self.wait.min(TIMEOUT_MAX);
         let branches = [self.request.otherwise.len(), self.request.then.len()];
         loop {
-            let asked = Moment::now();
-            let wait = (until - asked).min(SERVER_WAIT_MAX);
+            let wait = until.left().min(SERVER_WAIT_MAX);
             let wait_ms = u32::try_from(wait.as_millis()).unwrap_or(u32::MAX);
             let mut request = Request::Txn(TxnRequest { wait_ms, ..self.request.clone() });
             let response = self.client.write_waiting(&mut request, wait, self.timeout).await?;
@@ -326,20 +324,12 @@ impl Txn<'_> {
             if answer.succeeded || until.left().is_zero() {
                 return Ok(answer);
             }
-            let has_waited =
-                matches!(&request, Request::Txn(txn) if txn.wait_ms == 0) || asked.elapsed() >= wait;
-            if !has_waited {
-                // Servers of earlier versions return immediately.
-                tokio::time::sleep(UNSUPPORTED_PAUSE).await;
-            }
         }
     }
 }
 
 /// The longest wait at one server.
 const SERVER_WAIT_MAX: Duration = Duration::from_secs(20);
-/// The pause between two attempts at a server that does not support waiting.
-const UNSUPPORTED_PAUSE: Duration = Duration::from_millis(500);
 
 /// Converts the response. `branches` has the number of operations in `otherwise` and in `then`.
 fn answer(response: Response, branches: [usize; 2]) -> Result<TxnAnswer, Error> {

@@ -14,7 +14,7 @@ use std::task::{Context, Poll, ready};
 use bytes::{Buf, BufMut, BytesMut};
 use httlib_huffman::DecoderSpeed;
 use http::uri::Authority;
-use raftmap::front::Duplex;
+use raftmap_node::front::Duplex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";

@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use http::HeaderMap;
-use raftmap::ReadAndWrite;
-use raftmap::api::{Code, Failure};
-use raftmap::front::{Directory, HttpCall};
-use raftmap::node::VersionedView;
-use raftmap::state::versioned::{Outcome, Request};
-use raftmap::state::{Records, RecordsChange, StateError};
-use raftmap::users::MapRights;
+use raftmap_node::Backend;
+use raftmap_node::api::{Code, Failure};
+use raftmap_node::front::{Directory, HttpCall};
+use raftmap_node::node::VersionedView;
+use raftmap_node::users::MapRights;
 use raftmap_raft::LogIndex;
+use raftmap_state::versioned::{Outcome, Request};
+use raftmap_state::{Records, RecordsChange, StateError};
 
 use crate::encoding::format::Format;
 use crate::error::{self, Error};
@@ -95,13 +95,8 @@ impl Call {
 
     /// Checks that the caller may manage the cluster and its users.
     pub(crate) fn check_admin(&self) -> Result<(), Error> {
-        match self.http.rights()?.admin() {
-            true => Ok(()),
-            false => {
-                Err(Failure::not_applied(Code::Denied, "this call needs an operator, or the role root")
-                    .into())
-            }
-        }
+        let reason = "this call needs an operator, or the role root";
+        self.http.rights()?.admin().ok_or_else(|| Failure::not_applied(Code::Denied, reason).into())
     }
 
     /// For calls that etcd reserves for the role root, and that a users file does not.
@@ -114,7 +109,7 @@ impl Call {
         Ok(check(self.http.rights()?.in_etcd())?)
     }
 
-    pub(crate) fn node_call(&self) -> raftmap::api::Call {
+    pub(crate) fn node_call(&self) -> raftmap_node::api::Call {
         if self.is_long { self.http.next_node_call() } else { self.http.node_call() }
     }
 

@@ -5,12 +5,12 @@
 //! the keys in between. A client may send each page to another server, so that can be any earlier page.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use bytes::Bytes;
-use raftmap::state::versioned::{Keys, Position, View};
-use raftmap::state::{Engine, KeyRange, StateError};
 use raftmap_raft::LogIndex;
+use raftmap_state::versioned::{Keys, Position, View};
+use raftmap_state::{Engine, KeyRange, StateError, locked};
 
 /// How many lists can be in progress at one server before they are counted anew.
 const LISTS_MAX: usize = 256;
@@ -53,7 +53,7 @@ impl Counts {
         };
         // Copied, so that they do not keep the buffer of the request.
         let (start, end) = (Bytes::copy_from_slice(&range.start), Bytes::copy_from_slice(&range.end));
-        let mut lists = self.lists();
+        let mut lists = locked(&self.0);
         lists.truncate(LISTS_MAX - 1);
         lists.push_front(Counted { range: KeyRange { start, end }, moment, count });
         Ok(count)
@@ -61,16 +61,12 @@ impl Counts {
 
     /// Removes and returns the closest page that begins at or before `range`.
     fn take_earlier_page(&self, range: &KeyRange, moment: Moment) -> Option<Counted> {
-        let mut lists = self.lists();
+        let mut lists = locked(&self.0);
         let is_earlier = |page: &Counted| {
             page.moment == moment && page.range.end == range.end && page.range.start <= range.start
         };
         let earlier = lists.iter().enumerate().filter(|(_, page)| is_earlier(page));
         let (closest, _) = earlier.max_by_key(|(_, page)| &page.range.start)?;
         lists.remove(closest)
-    }
-
-    fn lists(&self) -> MutexGuard<'_, VecDeque<Counted>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

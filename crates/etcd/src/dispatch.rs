@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::{StreamExt, stream};
 use http::request::Parts;
-use raftmap::front::HeldMemory;
 use raftmap_etcd_proto::etcdserverpb as pb;
+use raftmap_node::front::HeldMemory;
 
 use crate::auth::calls;
 use crate::call::Call;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, stream};
-use raftmap::node::{VersionedView, VersionedWatch};
-use raftmap::state::versioned::{KeyValue, Keys, Operation, Page, Position, Put, Rejection, Watcher};
 use raftmap_etcd_proto::v3electionpb::{
     CampaignRequest, CampaignResponse, LeaderKey, LeaderRequest, LeaderResponse, ProclaimRequest,
     ProclaimResponse, ResignRequest, ResignResponse,
 };
+use raftmap_node::node::{VersionedView, VersionedWatch};
+use raftmap_state::versioned::{KeyValue, Keys, Operation, Page, Position, Put, Rejection, Watcher};
 
 use crate::call::{Call, MANY_KEYS};
 use crate::encoding::format::key_value;
@@ -23,11 +23,11 @@ const NO_LEADER_KEY: Error = Error::new(Status::Unknown, "\"leader\" field must 
 
 pub(crate) async fn campaign(call: &Arc<Call>, request: CampaignRequest) -> Result<CampaignResponse, Error> {
     let CampaignRequest { name, lease, value } = request;
-    let turn = Queue::of(call, &name)?.wait(call, lease, value.clone(), NOT_LEADER).await?;
-    let KeyValue { key, create_revision: rev, lease, value: published, .. } = turn.own;
+    let holder = Queue::of(call, &name)?.wait(call, lease, value.clone(), NOT_LEADER).await?;
+    let KeyValue { key, create_revision: rev, lease, value: published, .. } = holder.own;
     let leader = LeaderKey { name, key, rev, lease };
     // The key is that of an earlier campaign.
-    let revision = if published == value { turn.revision } else { publish(call, &leader, value).await? };
+    let revision = if published == value { holder.revision } else { publish(call, &leader, value).await? };
     Ok(CampaignResponse { header: call.shared.header(revision).into(), leader: leader.into() })
 }
 

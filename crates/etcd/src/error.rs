@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use http::StatusCode;
-use raftmap::api::{Code, Failure, FailureOutcome};
-use raftmap::state::validate::InvalidRequest;
-use raftmap::state::versioned::Rejection;
+use raftmap_node::api::{Code, Failure, FailureOutcome};
+use raftmap_state::validate::InvalidRequest;
+use raftmap_state::versioned::Rejection;
 
 /// A status of gRPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,16 +4,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use raftmap::api::{Code, Failure};
-use raftmap::node::VersionedView;
-use raftmap::state::StateError;
-use raftmap::state::versioned::{Keys, Outcome, Rejection, Request};
-use raftmap::users::{MapRights, Prefixes};
 use raftmap_etcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
     LeaseTimeToLiveResponse,
 };
+use raftmap_node::api::{Code, Failure};
+use raftmap_node::node::VersionedView;
+use raftmap_node::users::{MapRights, Prefixes};
+use raftmap_state::StateError;
+use raftmap_state::versioned::{Keys, Outcome, Rejection, Request};
 
 use crate::call::{Call, MANY_KEYS};
 use crate::error::{self, Error};

@@ -1,7 +1,7 @@
 //! etcd's API, version 3, on a replicated map. Unmodified etcd clients can use keys, transactions, watches, leases,
 //! locks and elections, over gRPC or the JSON gateway.
 //!
-//! What must be atomic is in the [versioned map](raftmap::state::versioned) of the state machine. This crate translates
+//! What must be atomic is in the [versioned map](raftmap_state::versioned) of the state machine. This crate translates
 //! messages, checks rights, and reads the ranges of responses. Every field of a request takes effect or is refused, and
 //! errors have the texts of etcd, because clients compare them.
 //!
@@ -43,7 +43,6 @@ mod lock;
 mod method;
 mod metrics;
 mod pings;
-#[doc(hidden)]
 pub mod program;
 mod queue;
 mod quota;
@@ -60,14 +59,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
 
-use raftmap::front::{Admission, ClientPortConfig, HttpPort, Security};
-use raftmap::node::EtcdListen;
-use raftmap::{Node, ReadAndWrite};
+use raftmap_node::front::{Admission, ClientPortConfig, HttpPort, Security};
+use raftmap_node::node::EtcdListen;
+use raftmap_node::{Backend, Node};
 use tokio::net::TcpListener;
 
 use self::service::Service;
 use self::shared::{Kind, STREAMS_MAX, Shared};
-#[doc(hidden)]
 pub use self::{
     authority::fuzz_frames,
     database::{Entries, Snapshot, Users, fuzz_database, fuzz_log},

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::state::versioned::{Keys, Operation, Request, Txn};
 use raftmap_etcd_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
+use raftmap_state::versioned::{Keys, Operation, Request, Txn};
 
 use crate::call::Call;
 use crate::error::Error;
@@ -12,8 +12,8 @@ use crate::queue::Queue;
 
 pub(crate) async fn lock(call: &Arc<Call>, request: LockRequest) -> Result<LockResponse, Error> {
     let queue = Queue::of(call, &request.name)?;
-    let turn = queue.wait(call, request.lease, Bytes::new(), "mutex: session is expired").await?;
-    Ok(LockResponse { header: call.shared.header(turn.revision).into(), key: turn.own.key })
+    let holder = queue.wait(call, request.lease, Bytes::new(), "mutex: session is expired").await?;
+    Ok(LockResponse { header: call.shared.header(holder.revision).into(), key: holder.own.key })
 }
 
 pub(crate) async fn unlock(call: &Call, request: UnlockRequest) -> Result<UnlockResponse, Error> {

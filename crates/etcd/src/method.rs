@@ -1,6 +1,6 @@
 //! The methods of etcd's API, and their paths in gRPC and in the JSON gateway.
 
-use raftmap::front::EtcdCall;
+use raftmap_node::front::EtcdCall;
 
 use crate::encoding::format::Format;
 use crate::error::{Error, Status};

@@ -9,7 +9,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::{Duration, Instant};
 
-use raftmap::front::Duplex;
+use raftmap_node::front::Duplex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::authority::{HEAD_BYTES, HEADERS, PREFACE, frame_head};

@@ -1,17 +1,17 @@
-//! The queue behind a lock or an election: the keys `NAME/LEASE`, in the order of their creation. The oldest one has
-//! its turn. etcd's client libraries use the same keys for their own locks, so both kinds exclude each other.
+//! The queue behind a lock or an election: the keys `NAME/LEASE`, in the order of their creation. The oldest one is
+//! first. etcd's client libraries use the same keys for their own locks, so both kinds exclude each other.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::node::VersionedView;
-use raftmap::state::versioned::{
+use raftmap_etcd_proto::etcdserverpb::LeaseGrantRequest;
+use raftmap_node::node::VersionedView;
+use raftmap_node::users::MapRights;
+use raftmap_state::versioned::{
     Compare, KeyValue, Keys, Operand, Operation, Outcome, Page, Position, Put, Query, Relation, Request,
     SortBy, Txn, Watcher,
 };
-use raftmap::state::{KeyRange, StateError};
-use raftmap::users::MapRights;
-use raftmap_etcd_proto::etcdserverpb::LeaseGrantRequest;
+use raftmap_state::{KeyRange, StateError};
 
 use crate::call::{Call, MANY_KEYS};
 use crate::error::{self, Error, Status};
@@ -24,8 +24,8 @@ const TTL_SECONDS: i64 = 60;
 #[derive(Clone)]
 pub(crate) struct Queue(KeyRange);
 
-/// A client's key, when it has its turn.
-pub(crate) struct Turn {
+/// A client's key, once it is first in the queue.
+pub(crate) struct Holder {
     pub(crate) own: KeyValue,
     /// A revision at which the key was the oldest.
     pub(crate) revision: i64,
@@ -92,7 +92,7 @@ impl Queue {
         Keys::Range(self.0.clone())
     }
 
-    /// The key that has its turn at this position.
+    /// The first key of the queue at this position.
     pub(crate) fn first(&self, view: &VersionedView, at: Position) -> Result<Option<KeyValue>, StateError> {
         Self::find(view, Query::all(self.keys()), at)
     }
@@ -103,7 +103,7 @@ impl Queue {
         Ok(found)
     }
 
-    /// Joins the queue with a lease, or with a new one if that is 0, and waits for its turn. A lease that is in the
+    /// Joins the queue with a lease, or with a new one if that is 0, and waits until it is first. A lease that is in the
     /// queue already keeps its place. `expired` is the error if the key is deleted meanwhile.
     pub(crate) async fn wait(
         &self,
@@ -111,7 +111,7 @@ impl Queue {
         lease: i64,
         value: Bytes,
         expired: &'static str,
-    ) -> Result<Turn, Error> {
+    ) -> Result<Holder, Error> {
         let lease = match lease {
             0 => lease::grant(call, LeaseGrantRequest { ttl: TTL_SECONDS, id: 0 }).await?.id,
             lease => lease,
@@ -126,17 +126,17 @@ impl Queue {
         // In a task, so that the key is also deleted if the client leaves during the put.
         let mut waiting =
             tokio::spawn(Waiting::start(Arc::clone(call), put)).await.unwrap_or(Err(error::STOPPED))?;
-        let turn = tokio::select! {
-            turn = self.wait_for_turn(call, &key) => turn?,
+        let holder = tokio::select! {
+            holder = self.wait_until_first(call, &key) => holder?,
             error = call.interrupted() => return Err(error),
         };
         call.check(may_write)?;
         waiting.created = None;
-        turn.ok_or(Error::new(Status::Unknown, expired))
+        holder.ok_or(Error::new(Status::Unknown, expired))
     }
 
     /// `None`: the key is gone.
-    async fn wait_for_turn(&self, call: &Call, key: &Bytes) -> Result<Option<Turn>, Error> {
+    async fn wait_until_first(&self, call: &Call, key: &Bytes) -> Result<Option<Holder>, Error> {
         loop {
             let (view, keys, own_key) = (call.view(false).await?, self.keys(), key.clone());
             let read = move |view: &VersionedView| {
@@ -152,7 +152,7 @@ impl Queue {
             drop(view);
             match found {
                 None => return Ok(None),
-                Some((own, None)) => return Ok(Some(Turn { own, revision })),
+                Some((own, None)) => return Ok(Some(Holder { own, revision })),
                 // Each client waits for the one before it, so that a release wakes only one.
                 Some((own, Some(before))) => tokio::select! {
                     deleted = wait_for_deletion(call, before.key, revision) => deleted?,

@@ -1,20 +1,21 @@
-//! The limit of `--quota-backend-bytes`.
+//! The limit of `--quota-backend-bytes`. Unlike in etcd, writes resume by themselves once the data is smaller.
 //!
-//! Only the member that receives a request checks it, against its own data, so all members apply an entry alike. Requests
-//! in progress can exceed it. Unlike in etcd, writes resume by themselves once the data is smaller.
+//! **Invariant:** only the member that receives a request checks the quota, so all members apply an entry alike.
+//! Requests in progress can therefore exceed it.
 //!
-//! The size of the state includes garbage, and the engine frees some of that only as further writes arrive. So at the
-//! quota, the member counts what a compaction has really left, and the rest no longer counts.
+//! The size of the state includes garbage, some of which the engine frees only as further writes arrive. For example,
+//! the quota is 2 GB, and the state still takes 2.1 GB after a compaction. The member counts 0.5 GB of data, treats the
+//! other 1.6 GB as garbage, and accepts writes again.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
-use raftmap::Node;
-use raftmap::api::{Call, Code, Consistency, Failure, ReadOptions};
-use raftmap::node::VersionedView;
-use raftmap::state::KeyRange;
-use raftmap::state::versioned::{KeyValue, Keys, Operation, Page, Position, Request, Txn, Watcher};
+use raftmap_node::Node;
+use raftmap_node::api::{Call, Code, Consistency, Failure, ReadOptions};
+use raftmap_node::node::VersionedView;
 use raftmap_raft::LogIndex;
+use raftmap_state::versioned::{KeyValue, Keys, Operation, Page, Position, Request, Txn, Watcher};
+use raftmap_state::{KeyRange, locked};
 use tokio_util::sync::CancellationToken;
 
 /// A measurement walks all files of the state, so the writes of this time share one.
@@ -53,7 +54,7 @@ impl Quota {
     }
 
     fn size(&self, node: &Node) -> MutexGuard<'_, Size> {
-        let mut size = self.size.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut size = locked(&self.size);
         if size.measured_at.is_none_or(|at| at.elapsed() >= MEASURE_EVERY) {
             size.update(node.state_bytes());
             size.measured_at = Some(Instant::now());

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use http::request::Parts;
 use http::{HeaderMap, Request, Response};
 use hyper::body::Incoming;
-use raftmap::api::{Code, Failure};
-use raftmap::front::{Duplex, EtcdCall, HttpCall, HttpService};
+use raftmap_node::api::{Code, Failure};
+use raftmap_node::front::{Duplex, EtcdCall, HttpCall, HttpService};
 
 use crate::authority::Repaired;
 use crate::call::Call;
@@ -113,7 +113,7 @@ async fn admit(
     is_websocket: bool,
 ) -> Result<&'static Route, Error> {
     // Any web page can make a browser post text to a port on its machine, or with its client certificate.
-    if raftmap::front::is_from_browser(&request.headers) {
+    if raftmap_node::front::is_from_browser(&request.headers) {
         return Err(Failure::not_applied(Code::Denied, "this port does not serve browsers").into());
     }
     let route = route?;

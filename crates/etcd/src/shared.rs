@@ -5,14 +5,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use raftmap::api::{Call, Code, Consistency, ReadOptions};
-use raftmap::front::ClientPortConfig;
-use raftmap::node::{EtcdListen, NodeId};
-use raftmap::state::Records;
-use raftmap::state::versioned::{Answer, Request};
-use raftmap::{Node, ReadAndWrite};
 use raftmap_etcd_proto::etcdserverpb::ResponseHeader;
+use raftmap_node::api::{Call, Code, Consistency, ReadOptions};
+use raftmap_node::front::ClientPortConfig;
+use raftmap_node::node::{EtcdListen, NodeId};
+use raftmap_node::{Node, ReadAndWrite};
 use raftmap_raft::LogIndex;
+use raftmap_state::Records;
+use raftmap_state::versioned::{Answer, Request};
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
@@ -39,7 +39,7 @@ pub(crate) enum Kind {
     /// With a port for etcd's clients beside its own.
     Port {
         listen: EtcdListen,
-        /// The URLs of the servers that were ever connected. Clusters below feature level 12 have no others.
+        /// The URLs of the servers that were ever connected. They are newer than the records.
         urls: Mutex<BTreeMap<NodeId, String>>,
     },
     /// In place of etcd.
@@ -77,7 +77,7 @@ pub(crate) struct Shared {
     pub(crate) connected_since: watch::Sender<BTreeMap<NodeId, Instant>>,
     /// One snapshot is sent at a time, for at most `backup_time_max`.
     pub(crate) snapshots: Arc<Semaphore>,
-    /// Has a receiver for each call that waits for that turn.
+    /// Has a receiver for each call that waits for that permit.
     pub(crate) snapshot_waiters: watch::Sender<()>,
     pub(crate) backup_time_max: Duration,
     /// Whether this server can serve requests.

@@ -11,7 +11,7 @@ use http::request::Parts;
 use http::uri::Authority;
 use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::BodyExt;
-use raftmap::front::{Duplex, HeldMemory, Takeover};
+use raftmap_node::front::{Duplex, HeldMemory, Takeover};
 use tokio::sync::{Mutex, mpsc};
 use tokio::time::timeout;
 use tokio_tungstenite::WebSocketStream;

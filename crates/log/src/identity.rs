@@ -138,13 +138,11 @@ impl Identity {
     }
 
     /// Makes it a server of a cluster that trusts certificates as etcd does. All members must agree on that.
-    #[doc(hidden)]
     pub fn with_etcd_trust(self) -> Self {
         Self { has_etcd_trust: true, ..self }
     }
 
     /// See [`Self::with_etcd_trust`].
-    #[doc(hidden)]
     pub fn has_etcd_trust(&self) -> bool {
         self.has_etcd_trust
     }

@@ -18,9 +18,6 @@ pub struct LogOptions {
     pub segment_bytes: u64,
     /// The largest content of an entry, in bytes. It must fit in a segment.
     pub entry_bytes_max: usize,
-    /// Has no effect.
-    #[deprecated(note = "the server sets how much stays free: NodeConfig::space_reserve_bytes")]
-    pub reserve_bytes: u64,
     /// How long a segment is assumed to be intact after it became full. An older one is read and verified before its
     /// file is reused.
     pub sound_for: Duration,
@@ -31,13 +28,11 @@ pub struct LogOptions {
 
 impl Default for LogOptions {
     fn default() -> Self {
-        #[expect(deprecated, reason = "all fields need a value")]
         Self {
             group: GroupId::DEFAULT,
             segment_bytes: 16 << 20,
             entry_bytes_max: (4 << 20) + (64 << 10),
-            reserve_bytes: 0,
-            sound_for: Duration::from_secs(3600),
+            sound_for: Duration::from_hours(1),
             accept_loss: false,
         }
     }

@@ -5,8 +5,7 @@ use buffa::Message;
 use bytes::Bytes;
 use divan::Bencher;
 use divan::counter::ItemsCount;
-use raftmap_proto::live::peer;
-use raftmap_proto::v1;
+use raftmap_proto::{peer, v1};
 
 const COUNTS: [u64; 2] = [1, 64];
 

@@ -5,8 +5,7 @@
 use bytes::Bytes;
 use divan::Bencher;
 use divan::counter::ItemsCount;
-use raftmap_raft::live::Message;
-use raftmap_raft::{Action, Config, Ctx, Input, LogIndex, Membership, NodeId, Raft, Restored};
+use raftmap_raft::{Action, Config, Ctx, Input, LogIndex, Membership, Message, NodeId, Raft, Restored};
 
 const BATCHES: [u64; 2] = [1, 64];
 

@@ -26,7 +26,7 @@ pub struct Config {
     pub max_uncommitted_bytes: usize,
     pub max_command_bytes: usize,
     /// The maximum size of the entries that are passed to the state machine at once. Their clients all wait for the last
-    /// one. With large batches, the threads that answer and those that apply would work in turn instead of in parallel.
+    /// one. With large batches, the threads that answer and those that apply would alternate, not run in parallel.
     pub max_apply_bytes: usize,
     /// Batches commits on followers to save messages and wake-ups. Under load, a follower may leave this many
     /// committed entries unapplied for up to two ticks. It receives the commit index with the next append, or after a

@@ -81,7 +81,6 @@ pub enum Input {
     Arriving(NodeId),
     /// Whether clients watch this node's state machine. If so, a follower subscribes to the leader's commit index, and
     /// applies entries without delay.
-    #[doc(hidden)]
     Watched(bool),
 }
 

@@ -37,7 +37,7 @@
 //! |---|---|
 //! | base | the last compacted entry; the log starts after it |
 //! | round | a numbered set of heartbeats; replies from a quorum confirm leadership for the reads that waited for it |
-//! | rank | a follower's turn to start an election if the leader fails; the most complete log goes first |
+//! | rank | a follower's place in the order of elections if the leader fails; the most complete log goes first |
 //! | damaged | the disk lost data that the node may have acknowledged; it counts for no quorum until repaired |
 //! | scenario 25 | a failure scenario, by its number in the table in `tests/golden.rs` |
 //!
@@ -63,7 +63,6 @@ mod progress;
 mod quorum;
 mod raft;
 mod reads;
-mod released;
 mod status;
 mod terms;
 mod write;
@@ -77,17 +76,10 @@ pub use io::{
 };
 pub use membership::{Membership, MembershipError};
 pub use message::{
-    Append, AppendReply, AppendResult, Conflict, Heartbeat, HeartbeatReply, MessageError, ReadIndex,
-    ReadIndexReply, Repair, SnapshotOffer, VoteReply, VoteRequest,
+    Append, AppendReply, AppendResult, Body, Conflict, Heartbeat, HeartbeatReply, Message, MessageError,
+    ReadIndex, ReadIndexReply, Repair, SnapshotOffer, VoteReply, VoteRequest,
 };
 pub use raft::Raft;
-#[expect(deprecated)]
-pub use released::{Body, Message};
 pub use status::{FollowerStatus, RoleName, Status};
 pub use terms::TermRun;
 pub use write::{Base, Write};
-
-/// The messages that [`Raft`] uses. No stable crate exposes them, so they can grow.
-pub mod live {
-    pub use crate::message::{Body, Message};
-}

@@ -349,13 +349,11 @@ impl Raft {
 
     /// Sets whether reads begin their round, or their request to the leader, while earlier ones are in flight. That saves
     /// them up to a round trip, but takes more messages. By default, they wait and share the next one.
-    #[doc(hidden)]
     pub fn overlap_reads(&mut self, overlaps: bool) {
         self.core.overlaps_reads = overlaps;
     }
 
     /// At a leader: whether this follower has watchers; see [`Input::Watched`].
-    #[doc(hidden)]
     pub fn is_subscriber(&self, id: NodeId) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         leader.progress().get(&id).is_some_and(Progress::is_subscribed)
@@ -393,7 +391,6 @@ impl Raft {
     }
 
     /// The last index on this node's disk.
-    #[doc(hidden)]
     pub fn durable(&self) -> LogIndex {
         self.core.durable()
     }

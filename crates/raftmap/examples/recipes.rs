@@ -7,8 +7,7 @@
 use std::fs;
 
 use futures::future::try_join_all;
-use raftmap_client::{Client, Entry, Error, Expected, Map, Operation, SCANS_MAX, Tls};
-use tokio::sync::Semaphore;
+use raftmap_client::{Client, Entry, Error, Expected, Map, Operation, Tls};
 
 /// The value as a number; 0 if the key does not exist.
 fn number(entry: &Option<Entry>) -> i64 {
@@ -79,13 +78,9 @@ fn process(item: &[u8]) -> Vec<u8> {
 
 /// Returns the first items of the queue. Waits until there is one.
 async fn first_items(client: &Client) -> Result<Vec<Entry>, Error> {
-    // A client has a limit on open scans, so its consumers take turns.
-    static SCANS: Semaphore = Semaphore::const_new(SCANS_MAX);
     loop {
-        let turn = SCANS.acquire().await;
         let scan = client.scan().prefix("mail/").limit(WINDOW);
         let page = scan.await?.next_page().await?.unwrap_or_default();
-        drop(turn);
         if !page.entries.is_empty() {
             return Ok(page.entries);
         }
@@ -102,7 +97,7 @@ async fn main() -> Outcome {
     count(&client).await?;
     queue_with_one_consumer(&client).await?;
     queue_with_many_consumers(&client).await?;
-    take_turns(&client).await?;
+    share_printer(&client).await?;
     configure(&client).await
 }
 
@@ -151,7 +146,7 @@ async fn queue_with_many_consumers(client: &Client) -> Outcome {
     Ok(())
 }
 
-async fn take_turns(client: &Client) -> Outcome {
+async fn share_printer(client: &Client) -> Outcome {
     // Waits until the lock is free.
     let lock = client.lock("lock/printer").acquire().await?;
     // Written only while we have the lock.

@@ -175,7 +175,7 @@ impl Limits {
     }
 
     /// Whether a command has met a limit that Redis does not have. Its script or transaction then fails as a whole.
-    /// `UNEXPECTED` lists such errors that no setting causes, such as features that await an upgrade.
+    /// `UNEXPECTED` lists such errors that no setting causes, such as an empty key.
     pub(crate) fn have_caused(&self, refusal: &Refusal) -> bool {
         [self.value_too_large(), self.write_too_large(), self.reply().refusal()].contains(refusal)
             || UNEXPECTED.contains(refusal)
@@ -233,7 +233,7 @@ impl ReplyLimit {
 pub fn exceeded_by(error: &str) -> Option<&'static str> {
     const UNIT: &str = "ERR a command, script or transaction can ";
     /// How an error starts, what else it contains, and the limit.
-    const LIMITS: [(&str, &str, &str); 16] = [
+    const LIMITS: [(&str, &str, &str); 15] = [
         ("OOM ", "disk", "disk space"),
         ("OOM ", "", "memory"),
         (UNIT, "can write up to", "size of a write"),
@@ -249,7 +249,6 @@ pub fn exceeded_by(error: &str) -> Option<&'static str> {
         ("ERR ", "; the script has changed nothing", "size of a script's data"),
         ("ERR a command can wait for up to ", "", "keys of a blocking command"),
         ("ERR ", ", but the limit is ", "size of a request"),
-        ("ERR ", " until all servers", "unfinished upgrade"),
     ];
     LIMITS
         .iter()
@@ -270,7 +269,7 @@ fn unit_too_large(limit: &str) -> Refusal {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::refusal::{NO_QUEUES, OUT_OF_MEMORY, SYNTAX, WRONG_TYPE};
+    use crate::refusal::{OUT_OF_MEMORY, SYNTAX, WRONG_TYPE};
 
     #[test]
     fn the_error_of_each_limit_is_recognized() {
@@ -283,7 +282,6 @@ mod tests {
             (limits.request_too_large(), Some("size of arguments")),
             (limits.reply().refusal(), Some("size of a reply")),
             (OUT_OF_MEMORY, Some("memory")),
-            (NO_QUEUES, Some("unfinished upgrade")),
             (SYNTAX, None),
             (WRONG_TYPE, None),
         ] {

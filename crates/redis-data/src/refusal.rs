@@ -39,29 +39,13 @@ pub(crate) const EMPTY_KEY: Refusal = Refusal::new("ERR the key is empty");
 pub(crate) const RESERVED_KEY: Refusal =
     Refusal::new("ERR the key begins with \"\\x00raftmap timer\\x00\", which is reserved for the server");
 pub(crate) const LONG_KEY_START: &str = "ERR the key has ";
-/// For clusters without turns, or without a leader. The code is `LOADING` because clients retry after it.
+/// A write has timed out in its lane while the server was not ready. Clients retry after the code `LOADING`.
 pub const KEYS_ARE_BUSY: Refusal = Refusal::new("LOADING others are still writing the same keys");
-pub const KEYS_KEEP_CHANGING: Refusal = Refusal::new(
-    "LOADING keys kept expiring or changing during this large write: nothing was changed, so use fewer keys at once",
-);
 /// The turn of another write has outlasted a request. The command runs again, so no client gets this.
 pub const HELD: Refusal = Refusal::new("LOADING a long script or transaction is using the same keys");
 pub const NO_PERMISSION: Refusal = Refusal::new("NOPERM No permissions to access a key");
 
-/// Servers of earlier versions would treat a set as a string, and let clients change it as one.
-pub(crate) const NO_SETS: Refusal =
-    Refusal::new("ERR sets and sorted sets cannot be created until all servers of the cluster are upgraded");
-pub(crate) const NO_LONG_MEMBERS: Refusal = Refusal::new(
-    "ERR a member of a sorted set is limited to 16 KiB until all servers of the cluster are upgraded",
-);
-pub(crate) const NO_QUEUES: Refusal = Refusal::new(
-    "ERR lists, streams and expiry times of fields cannot be created until all servers of the cluster are upgraded",
-);
-pub(crate) const NO_SHARDS: Refusal =
-    Refusal::new("ERR SPUBLISH is not supported until all servers are upgraded");
-
 /// The errors above that a valid command never gets from Redis.
-pub(crate) const UNEXPECTED: [Refusal; 7] =
-    [RESERVED, EMPTY_KEY, RESERVED_KEY, NO_SETS, NO_LONG_MEMBERS, NO_QUEUES, NO_SHARDS];
+pub(crate) const UNEXPECTED: [Refusal; 3] = [RESERVED, EMPTY_KEY, RESERVED_KEY];
 
 pub const OUT_OF_MEMORY: Refusal = Refusal::new("OOM this server's memory for requests is full");

@@ -49,9 +49,6 @@ pub type ListedKeys<'a> = Box<dyn Iterator<Item = ListedKey> + 'a>;
 /// Reads that cannot fail, so that commands need not handle a broken disk. A failed read finds nothing; the caller of
 /// the commands then discards their results.
 pub trait Source: Send + Sync {
-    /// The feature level of the cluster.
-    fn level(&self) -> u8;
-
     /// The index of the last entry that it includes.
     fn revision(&self) -> LogIndex;
 
@@ -103,10 +100,6 @@ impl<E: Engine, V: Deref<Target = ElementView<E>>> ViewSource<V> {
 }
 
 impl<E: Engine, V: Deref<Target = ElementView<E>> + Send + Sync> Source for ViewSource<V> {
-    fn level(&self) -> u8 {
-        self.view.level()
-    }
-
     fn revision(&self) -> LogIndex {
         self.view.revision()
     }

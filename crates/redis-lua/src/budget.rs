@@ -20,39 +20,41 @@ const HOOK_INSTRUCTIONS: u32 = 10_000;
 /// An encoder checks the time after this many values.
 const ENCODER_STEPS: usize = 1024;
 
-/// A script whose values exceed this size needs one of a few turns. That bounds the memory of all scripts together.
+/// A script whose values exceed this size needs one of a few permits. That bounds the memory of all scripts together.
 const SMALL_BYTES_MAX: usize = 8 << 20;
-const TURNS: usize = 2;
-/// What Lua can allocate for a script without a turn. A single step can get that far before the hook runs.
+const PERMITS: usize = 2;
+/// What Lua can allocate for a script without a permit. A single step can get that far before the hook runs.
 const SMALL_ALLOCATION_BYTES_MAX: usize = 64 << 20;
 /// A script holds its input, a decoded form, a changed one and its output.
 const COPIES: usize = 4;
 
-static TAKEN_TURNS: Mutex<usize> = Mutex::new(0);
-static TURN_IS_FREE: Condvar = Condvar::new();
+static TAKEN_PERMITS: Mutex<usize> = Mutex::new(0);
+static PERMIT_IS_FREE: Condvar = Condvar::new();
 
 /// The permission to use much memory. Its holder waits for no other script.
-struct Turn;
+struct Permit;
 
-impl Turn {
+impl Permit {
     /// A single step can allocate `bytes` before the script claims them.
     fn wait(bytes: usize, work_bytes: usize) -> Self {
-        let turns = (work_bytes / bytes).clamp(1, TURNS);
-        let taken = TAKEN_TURNS.lock().unwrap_or_else(PoisonError::into_inner);
-        *TURN_IS_FREE.wait_while(taken, |taken| *taken >= turns).unwrap_or_else(PoisonError::into_inner) += 1;
+        let permits = (work_bytes / bytes).clamp(1, PERMITS);
+        let taken = TAKEN_PERMITS.lock().unwrap_or_else(PoisonError::into_inner);
+        *PERMIT_IS_FREE
+            .wait_while(taken, |taken| *taken >= permits)
+            .unwrap_or_else(PoisonError::into_inner) += 1;
         Self
     }
 }
 
-impl Drop for Turn {
+impl Drop for Permit {
     fn drop(&mut self) {
-        *TAKEN_TURNS.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
-        TURN_IS_FREE.notify_one();
+        *TAKEN_PERMITS.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
+        PERMIT_IS_FREE.notify_one();
     }
 }
 
 struct Budget {
-    /// Moves forward by the wait for a turn.
+    /// Moves forward by the wait for a permit.
     began: Instant,
     deadline: Deadline,
     stopwatch: Stopwatch,
@@ -63,7 +65,7 @@ struct Budget {
     reply: ReplyLimit,
     /// Lua 5.1 collects by the number of objects, and never because memory is short. So this size forces a collection.
     collect_at_bytes: usize,
-    turn: Option<Turn>,
+    permit: Option<Permit>,
     encoded_values: usize,
     stopped: Option<Refusal>,
 }
@@ -89,16 +91,16 @@ impl Budget {
         if bytes > SMALL_BYTES_MAX {
             meter::need_thread().unwrap_or_else(|refusal| self.stop(&refusal.0));
         }
-        if bytes > SMALL_BYTES_MAX && self.turn.is_none() && self.stopped.is_none() {
+        if bytes > SMALL_BYTES_MAX && self.permit.is_none() && self.stopped.is_none() {
             let asked = Instant::now();
-            self.turn = Some(Turn::wait(self.allocation_bytes_max(), self.work_bytes));
+            self.permit = Some(Permit::wait(self.allocation_bytes_max(), self.work_bytes));
             self.began += asked.elapsed();
         }
     }
 
     fn out_of_memory(&mut self) {
         let bytes = self.bytes_max;
-        self.stop(&match self.turn.is_none() && bytes > SMALL_ALLOCATION_BYTES_MAX {
+        self.stop(&match self.permit.is_none() && bytes > SMALL_ALLOCATION_BYTES_MAX {
             true => format!("ERR a small script cannot grow to {SMALL_ALLOCATION_BYTES_MAX} bytes of memory in one step"),
             false => format!("ERR the script needs more than {bytes} bytes of memory, a limit that grows with --redis-write-bytes-max and the memory of the server"),
         });
@@ -130,7 +132,7 @@ pub(super) fn begin(limits: &Limits) -> Guard {
         work_bytes: limits.work_bytes(),
         reply: limits.reply(),
         collect_at_bytes: SMALL_BYTES_MAX,
-        turn: None,
+        permit: None,
         encoded_values: 0,
         stopped: None,
     }));
@@ -154,11 +156,11 @@ fn hook(lua: &Lua, _: &Debug<'_>) -> mlua::Result<VmState> {
 
 /// Sets the size at which allocations fail.
 pub(super) fn limit_allocations(lua: &Lua) -> mlua::Result<()> {
-    let large = with(|budget| budget.turn.as_ref().map(|_| budget.allocation_bytes_max()));
+    let large = with(|budget| budget.permit.as_ref().map(|_| budget.allocation_bytes_max()));
     lua.set_memory_limit(large.flatten().unwrap_or(0).max(SMALL_ALLOCATION_BYTES_MAX)).map(drop)
 }
 
-/// Prepares for new values of this size: collects garbage and waits for a turn, if necessary.
+/// Prepares for new values of this size: collects garbage and waits for a permit, if necessary.
 pub(super) fn make_room(lua: &Lua, bytes: usize) -> mlua::Result<()> {
     let needed = lua.used_memory() + bytes;
     if with(|budget| needed > budget.collect_at_bytes && budget.stopped.is_none()) != Some(true) {
@@ -167,17 +169,17 @@ pub(super) fn make_room(lua: &Lua, bytes: usize) -> mlua::Result<()> {
     lua.gc_collect()?;
     let live = lua.used_memory();
     with(|budget| {
-        // Before the wait for a turn, so that waiting scripts count, too.
+        // Before the wait for a permit, so that waiting scripts count, too.
         meter::set_script(if live + bytes > SMALL_BYTES_MAX { live + 2 * bytes } else { 0 });
         budget.hold(live + bytes);
         if live > budget.bytes_max {
             budget.out_of_memory();
         }
-        let allowed = if budget.turn.is_some() { budget.bytes_max } else { SMALL_BYTES_MAX };
+        let allowed = if budget.permit.is_some() { budget.bytes_max } else { SMALL_BYTES_MAX };
         // The margin keeps a script near its limit from collecting at every step.
         budget.collect_at_bytes =
             (2 * live + bytes).clamp(SMALL_BYTES_MAX, allowed.saturating_add(allowed / 8));
-        if budget.turn.is_some() {
+        if budget.permit.is_some() {
             // Lua does not count what the allocator adds to its objects.
             meter::set_script((budget.collect_at_bytes / 4 * 5).max(live + 2 * bytes));
         }

@@ -1,6 +1,8 @@
 //! The `cmsgpack` library: MessagePack.
 
 use mlua::{Lua, MultiValue, Table, Value, Variadic};
+use rmp::Marker;
+use rmp::encode::{self as write, ByteBuf};
 
 use super::budget;
 use super::tables::{build, push_result, table};
@@ -15,9 +17,9 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         if values.is_empty() {
             return Err(mlua::Error::runtime("MessagePack pack needs input."));
         }
-        let mut out = Vec::new();
+        let mut out = ByteBuf::new();
         values.iter().try_for_each(|value| encode(&mut out, value, 0))?;
-        build(lua, out.len(), || lua.create_string(out))
+        build(lua, out.as_slice().len(), || lua.create_string(out.as_slice()))
     })?;
     let unpack = lua.create_function(|lua, text: mlua::LuaString| unpack_all(lua, &text.as_bytes()))?;
     let unpack_one = lua.create_function(|lua, (text, offset): (mlua::LuaString, Option<i64>)| {
@@ -64,94 +66,51 @@ fn unpack_some(lua: &Lua, text: &[u8], limit: i64, offset: i64) -> mlua::Result<
     Ok(MultiValue::from_iter(all))
 }
 
-/// Writes the type and the length of a value: in one byte if the length is below the limit in `small`, otherwise as a
-/// type byte from `large` and 1, 2 or 4 bytes.
-fn put_length(
-    out: &mut Vec<u8>,
-    length: usize,
-    small: (u8, usize),
-    large: [Option<u8>; 3],
-) -> mlua::Result<()> {
-    let (base, room) = small;
-    let length = u32::try_from(length).map_err(|_| mlua::Error::runtime("too long to be packed"))?;
-    let bytes = length.to_be_bytes();
-    match (length, large) {
-        (length, _) if (length as usize) < room => out.push(base | bytes[3]),
-        (0..0x100, [Some(kind), ..]) => out.extend([kind, bytes[3]]),
-        (0..0x1_0000, [_, Some(kind), _]) => out.extend([kind, bytes[2], bytes[3]]),
-        (_, [.., kind]) => {
-            out.extend(kind);
-            out.extend(bytes);
-        }
-    }
-    Ok(())
-}
-
-fn encode(out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
-    budget::check_buffer(out.len())?;
+fn encode(out: &mut ByteBuf, value: &Value, depth: usize) -> mlua::Result<()> {
+    budget::check_buffer(out.as_slice().len())?;
+    let length = |length| u32::try_from(length).map_err(|_| mlua::Error::runtime("too long to be packed"));
+    // Writing to memory cannot fail, and the patterns below prove it.
     match value {
-        Value::Boolean(is_true) => out.push(if *is_true { 0xc3 } else { 0xc2 }),
-        Value::Integer(number) => put_integer(out, *number),
-        // All other whole numbers that fit 64 bits are integers to `mlua`.
-        Value::Number(number) if *number == 0.0 => put_integer(out, 0),
+        Value::Boolean(is_true) => {
+            out.as_mut_vec().push(if *is_true { Marker::True } else { Marker::False }.to_u8())
+        }
+        Value::Integer(number) => {
+            let Ok(_) = write::write_sint(out, *number);
+        }
         Value::Number(number) => put_float(out, *number),
         Value::String(text) => {
-            put_length(out, text.as_bytes().len(), (0xa0, 32), [Some(0xd9), Some(0xda), Some(0xdb)])?;
-            out.extend(&text.as_bytes()[..]);
+            let Ok(_) = write::write_str_len(out, length(text.as_bytes().len())?);
+            out.as_mut_vec().extend(&text.as_bytes()[..]);
         }
         Value::Table(table) if depth < ENCODE_DEPTH_MAX => {
             let pairs = table.pairs::<Value, Value>().count();
             // Lua's own length does not tell whether a table has gaps.
             if (1..=pairs).all(|index| table.raw_get::<Value>(index).is_ok_and(|value| !value.is_nil())) {
-                put_length(out, pairs, (0x90, 16), [None, Some(0xdc), Some(0xdd)])?;
+                let Ok(_) = write::write_array_len(out, length(pairs)?);
                 return (1..=pairs).try_for_each(|index| encode(out, &table.raw_get(index)?, depth + 1));
             }
-            put_length(out, pairs, (0x80, 16), [None, Some(0xde), Some(0xdf)])?;
+            let Ok(_) = write::write_map_len(out, length(pairs)?);
             for pair in table.pairs::<Value, Value>() {
                 let (key, value) = pair?;
                 encode(out, &key, depth + 1)?;
                 encode(out, &value, depth + 1)?;
             }
         }
-        _ => out.push(0xc0),
+        _ => out.as_mut_vec().push(Marker::Null.to_u8()),
     }
     Ok(())
 }
 
 /// Writes four bytes if that loses nothing, and eight otherwise.
-fn put_float(out: &mut Vec<u8>, number: f64) {
+fn put_float(out: &mut ByteBuf, number: f64) {
     #[expect(clippy::cast_possible_truncation, reason = "it is compared below")]
     let short = number as f32;
-    if !number.is_nan() && f64::from(short).to_bits() == number.to_bits() {
-        out.push(0xca);
-        out.extend(short.to_be_bytes());
-    } else {
-        out.push(0xcb);
-        out.extend(number.to_be_bytes());
-    }
-}
-
-fn put_integer(out: &mut Vec<u8>, number: i64) {
-    let bytes = number.to_be_bytes();
-    match number {
-        -32..0x80 => out.push(bytes[7]),
-        0x80..0x100 => out.extend([0xcc, bytes[7]]),
-        0x100..0x1_0000 => out.extend([0xcd, bytes[6], bytes[7]]),
-        0x1_0000..0x1_0000_0000 => {
-            out.push(0xce);
-            out.extend(&bytes[4..]);
-        }
-        -0x80..-32 => out.extend([0xd0, bytes[7]]),
-        -0x8000..-0x80 => out.extend([0xd1, bytes[6], bytes[7]]),
-        -0x8000_0000..-0x8000 => {
-            out.push(0xd2);
-            out.extend(&bytes[4..]);
-        }
-        _ => {
-            out.push(if number < 0 { 0xd3 } else { 0xcf });
-            out.extend(bytes);
-        }
-    }
+    let Ok(()) = match number {
+        // All other whole numbers that fit 64 bits are integers to `mlua`.
+        0.0 => write::write_sint(out, 0).map(drop),
+        _ if f64::from(short) == number => write::write_f32(out, short),
+        _ => write::write_f64(out, number),
+    };
 }
 
 fn missing_bytes() -> mlua::Error {
@@ -169,10 +128,6 @@ fn unsigned(rest: &mut &[u8], count: usize) -> mlua::Result<u64> {
     Ok(bytes(rest, count)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
 }
 
-fn length(rest: &mut &[u8], count: usize) -> mlua::Result<usize> {
-    unsigned(rest, count).map(|length| usize::try_from(length).unwrap_or(usize::MAX))
-}
-
 #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]
 fn decode(lua: &Lua, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
     if depth > DECODE_DEPTH_MAX {
@@ -180,39 +135,50 @@ fn decode(lua: &Lua, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
             "ERR the input is nested too deeply: cmsgpack takes {DECODE_DEPTH_MAX} levels"
         )));
     }
-    let kind = bytes(rest, 1)?[0];
-    let text = |rest: &mut &[u8], length| Ok(Value::String(lua.create_string(bytes(rest, length)?)?));
-    let signed = |rest: &mut &[u8], count: usize| {
-        let unused = 64 - 8 * count;
-        Ok(Value::Number((unsigned(rest, count)?.cast_signed() << unused >> unused) as f64))
+    let marker = Marker::from_u8(bytes(rest, 1)?[0]);
+    // The number or the length that follows the marker. A small one is a part of the marker.
+    let following = match marker {
+        Marker::U8 | Marker::I8 | Marker::Str8 | Marker::Bin8 => unsigned(rest, 1)?,
+        Marker::U16 | Marker::I16 | Marker::Str16 | Marker::Bin16 | Marker::Array16 | Marker::Map16 => {
+            unsigned(rest, 2)?
+        }
+        Marker::U32
+        | Marker::I32
+        | Marker::F32
+        | Marker::Str32
+        | Marker::Bin32
+        | Marker::Array32
+        | Marker::Map32 => unsigned(rest, 4)?,
+        Marker::U64 | Marker::I64 | Marker::F64 => unsigned(rest, 8)?,
+        Marker::FixPos(small) | Marker::FixStr(small) | Marker::FixArray(small) | Marker::FixMap(small) => {
+            small.into()
+        }
+        _ => 0,
     };
-    match kind {
-        0..0x80 => Ok(Value::Number(kind.into())),
-        0xe0.. => Ok(Value::Number(kind.cast_signed().into())),
-        0xc0 => Ok(Value::Nil),
-        0xc2 | 0xc3 => Ok(Value::Boolean(kind == 0xc3)),
-        0xa0..0xc0 => text(rest, usize::from(kind & 0x1f)),
-        0xc4..=0xc6 | 0xd9..=0xdb => {
-            let length = length(rest, 1 << if kind < 0xd9 { kind - 0xc4 } else { kind - 0xd9 })?;
-            text(rest, length)
-        }
-        // As in Redis, those from 2⁶³ on become negative.
-        0xcc..=0xcf => Ok(Value::Number(unsigned(rest, 1 << (kind - 0xcc))?.cast_signed() as f64)),
-        0xd0..=0xd3 => signed(rest, 1 << (kind - 0xd0)),
-        0xca => Ok(Value::Number(f32::from_bits(u32::try_from(unsigned(rest, 4)?).unwrap_or(0)).into())),
-        0xcb => Ok(Value::Number(f64::from_bits(unsigned(rest, 8)?))),
-        0x90..0xa0 => array(lua, rest, usize::from(kind & 0xf), depth),
-        0xdc | 0xdd => {
-            let length = length(rest, 2 << (kind - 0xdc))?;
-            array(lua, rest, length, depth)
-        }
-        0x80..0x90 => map(lua, rest, usize::from(kind & 0xf), depth),
-        0xde | 0xdf => {
-            let length = length(rest, 2 << (kind - 0xde))?;
-            map(lua, rest, length, depth)
-        }
-        _ => Err(mlua::Error::runtime("Bad data format in input.")),
-    }
+    let length = usize::try_from(following).unwrap_or(usize::MAX);
+    let signed = |bits: u32| Value::Number((following.cast_signed() << (64 - bits) >> (64 - bits)) as f64);
+    Ok(match marker {
+        Marker::Null => Value::Nil,
+        Marker::True | Marker::False => Value::Boolean(marker == Marker::True),
+        Marker::FixNeg(number) => Value::Number(number.into()),
+        Marker::I8 => signed(8),
+        Marker::I16 => signed(16),
+        Marker::I32 => signed(32),
+        // As in Redis, unsigned numbers from 2⁶³ on become negative.
+        Marker::FixPos(_) | Marker::U8 | Marker::U16 | Marker::U32 | Marker::U64 | Marker::I64 => signed(64),
+        Marker::F32 => Value::Number(f32::from_bits(u32::try_from(following).unwrap_or(0)).into()),
+        Marker::F64 => Value::Number(f64::from_bits(following)),
+        Marker::FixStr(_)
+        | Marker::Str8
+        | Marker::Str16
+        | Marker::Str32
+        | Marker::Bin8
+        | Marker::Bin16
+        | Marker::Bin32 => Value::String(lua.create_string(bytes(rest, length)?)?),
+        Marker::FixArray(_) | Marker::Array16 | Marker::Array32 => array(lua, rest, length, depth)?,
+        Marker::FixMap(_) | Marker::Map16 | Marker::Map32 => map(lua, rest, length, depth)?,
+        _ => return Err(mlua::Error::runtime("Bad data format in input.")),
+    })
 }
 
 fn array(lua: &Lua, rest: &mut &[u8], length: usize, depth: usize) -> mlua::Result<Value> {

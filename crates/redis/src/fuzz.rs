@@ -59,8 +59,7 @@ pub fn dump(bytes: &[u8]) {
     for item in Reader::new(bytes).into_iter().flatten() {
         if let Ok(Item::Key { value: Ok(value), .. }) = item {
             let name = value.type_name();
-            let encoded =
-                value.encode_at(raftmap::state::LEVEL, usize::MAX).ok().filter(|_| name != "string");
+            let encoded = value.encode().ok().filter(|_| name != "string");
             assert!(
                 encoded.is_none_or(|(value, _)| Type::of(&value).name() == name),
                 "the value keeps its type"

@@ -7,11 +7,11 @@
 pub(crate) use std::convert::identity as bridge;
 use std::time::Instant;
 
-pub(crate) use raftmap::ReadAndWrite;
-pub(crate) use raftmap::front::HeldMemory;
-pub(crate) use raftmap::memory::{is_exhausted, limit_bytes, scaled};
-pub(crate) use raftmap::node::{CommitName, HeldTurn, KeyChanges, Node, StateView};
-pub(crate) use raftmap::peers::{LinkReader, LinkWriter};
+pub(crate) use raftmap_node::Backend;
+pub(crate) use raftmap_node::front::HeldMemory;
+pub(crate) use raftmap_node::memory::{is_exhausted, limit_bytes, scaled};
+pub(crate) use raftmap_node::node::{CommitName, HeldTurn, KeyChanges, Node, StateView};
+pub(crate) use raftmap_node::peers::{LinkReader, LinkWriter};
 pub(crate) use raftmap_redis_lua::spawn as spawn_thread;
 pub(crate) use tokio::runtime::Handle;
 pub(crate) use tokio::task::{spawn, spawn_blocking};

@@ -29,7 +29,6 @@
 //! This is not a cache: nothing is evicted, and each write is synced on a majority.
 
 mod connection;
-#[doc(hidden)]
 pub mod fuzz;
 #[cfg(not(test))]
 mod host;
@@ -49,12 +48,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::maybe_done;
-use raftmap::front::{ConnectionAcceptor, Io, OpenPort};
-use raftmap::node::Node;
-#[expect(deprecated, reason = "released programs may use it")]
-pub use raftmap_redis_data::collection::hash_of;
-pub use raftmap_redis_data::collection::{Kind, SORTED_MEMBER_BYTES_MAX, encode_collection, encode_score};
-#[doc(hidden)]
+use raftmap_node::front::{ConnectionAcceptor, Io, OpenPort};
+use raftmap_node::node::Node;
 pub use raftmap_redis_data::dump;
 use raftmap_redis_data::limits::Limits;
 pub use raftmap_redis_data::source::{DATABASES, map_of_database};
@@ -111,7 +106,7 @@ pub struct RedisPortOptions {
 
 impl RedisPortOptions {
     fn limits(&self) -> io::Result<Limits> {
-        let default = Limits::for_memory(raftmap::memory::limit_bytes());
+        let default = Limits::for_memory(raftmap_node::memory::limit_bytes());
         let value_bytes_max = self.value_bytes_max.unwrap_or(default.value_bytes_max);
         let limits = Limits {
             value_bytes_max,
@@ -150,21 +145,6 @@ impl RedisPort {
         Self::open_with(listener, acceptor, node, RedisPortOptions::default())
     }
 
-    /// Opens a port on `listener` that only tells Redis clients where the primary is, as Sentinels do. `redis_port` is the
-    /// number of this server's Redis port.
-    ///
-    /// # Errors
-    /// If the address of the listener cannot be determined.
-    pub fn open_sentinel(
-        listener: TcpListener,
-        acceptor: ConnectionAcceptor,
-        node: &Node,
-        redis_port: u16,
-    ) -> io::Result<Self> {
-        let options = RedisPortOptions { sentinel_for: Some(redis_port), ..RedisPortOptions::default() };
-        Self::open_with(listener, acceptor, node, options)
-    }
-
     /// Like [`Self::open`], with further options.
     ///
     /// # Errors
@@ -181,7 +161,7 @@ impl RedisPort {
         };
         let (address, limits) = (listener.local_addr()?, options.limits()?);
         let (drain_timeout, stop) = (acceptor.drain_timeout(), CancellationToken::new());
-        // Earlier releases accepted such settings, so they do not keep a server from starting.
+        // Smaller writes still work, so such a setting does not keep the server from starting.
         for setting in limits.settings_beyond_memory() {
             warn!(
                 setting,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftmap::front::end_snapshots_before;
+use raftmap_node::front::end_snapshots_before;
 use raftmap_redis_data::memory::{Share, UNCOUNTED_BYTES_MAX, claimed_for_reply, work_bytes_of};
 use raftmap_redis_data::refusal::Refusal;
 

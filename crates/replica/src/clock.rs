@@ -230,13 +230,6 @@ impl Clock {
         self.record_peer_time(peer, log_time_ms, applied, now);
     }
 
-    /// Called if the leader has an older version that stamps its wall clock. Log time is then unknown between two
-    /// entries.
-    pub(crate) fn forget(&mut self) {
-        (self.log_time, self.earlier) = (None, None);
-        self.peer_times.clear();
-    }
-
     pub(crate) fn forget_term(&mut self, term: Term) {
         for known in [&mut self.log_time, &mut self.earlier] {
             known.take_if(|known| known.term == term);

@@ -1,4 +1,4 @@
-use raftmap_state::{ClusterIdentity, LEVEL, Member, SessionLimits};
+use raftmap_state::{ClusterIdentity, LEVEL, LEVEL_MIN, Member, SessionLimits};
 
 use crate::cluster::formation::JoinState;
 use crate::log::compaction::CompactionConfig;
@@ -17,6 +17,8 @@ pub struct ReplicaConfig {
     pub applied_before: Option<raftmap_raft::LogPosition>,
     /// The highest feature level that this version supports; see [`raftmap_state::LEVEL`].
     pub level: u8,
+    /// The lowest one that it works with; see [`raftmap_state::LEVEL_MIN`].
+    pub level_min: u8,
     /// The limits for sessions that this server opens.
     pub session_limits: SessionLimits,
     /// When there are too many sessions, a new one may close an old one that was not used for this long, in
@@ -38,10 +40,8 @@ pub struct ReplicaConfig {
     /// The retry of a write of at least this size waits for the entry of its earlier attempt.
     pub joined_retry_bytes_min: usize,
     /// The leader slows writes if it, or a follower with watchers, applies entries later than this, in milliseconds.
-    #[doc(hidden)]
     pub apply_lag_ms: u64,
     /// Writes are never slowed below this rate. Each counts as its keys and values, plus 1 KiB.
-    #[doc(hidden)]
     pub paced_bytes_per_second_min: u64,
     /// How long requests wait for a leader before they fail, in milliseconds. An election takes less than a second.
     /// Waiting is safe, since the request has not been applied, and faster than a client's retry, which would come too
@@ -70,6 +70,7 @@ impl ReplicaConfig {
             join_state: JoinState::Joined(None),
             applied_before: None,
             level: LEVEL,
+            level_min: LEVEL_MIN,
             session_limits: SessionLimits::default(),
             session_in_use_ms: 60_000,
             requests_max: 65_536,

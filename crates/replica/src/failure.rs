@@ -5,6 +5,9 @@ use std::fmt;
 use raftmap_raft::{ChangeRefusal, LogIndex, NodeId, Outcome};
 use raftmap_state::{Code, Refusal};
 
+use crate::disks::stalls::Stall;
+use crate::state::history::HistoryConflict;
+
 /// A failed request. The text is for the client.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub struct Failure {
@@ -34,11 +37,11 @@ pub enum Reason {
     #[error("the leader changed during the request")]
     LeadershipLost,
     /// Too many requests are pending.
-    #[error("{}; retry later", overload(*limit))]
-    Overloaded {
-        /// The limit, in requests or bytes. 0: the request has waited for the turn of a long transaction.
-        limit: u64,
-    },
+    #[error("too many requests are waiting: the limit of {limit} requests or bytes is reached; retry later")]
+    Overloaded { limit: u64 },
+    /// The turn of another transaction has held the request until its time was nearly over.
+    #[error("a long Redis script or transaction is using the same keys; retry later")]
+    Held,
     /// The command exceeds the maximum size of an entry.
     #[error("the request is larger than {limit} bytes")]
     TooLarge {
@@ -59,6 +62,13 @@ pub enum Reason {
     /// This server lost its state and is fetching a snapshot.
     #[error("this server lost its data or lags, and is catching up with another server")]
     StateLost,
+    #[error("this server is stuck: {0}")]
+    Stalled(Stall),
+    /// This server is a follower that lags by seconds.
+    #[error("this server lags behind the leader, and is catching up: use another server")]
+    Lags,
+    #[error("{0}")]
+    Conflict(HistoryConflict),
     /// This server's state is wrong, and it is fetching a snapshot.
     #[error("this server's data differs from the majority's; it is fetching a snapshot")]
     Quarantined,
@@ -69,13 +79,20 @@ pub enum Reason {
     )]
     StatesDiffer,
     /// The disk of the leader, or of a server that the majority needs, is nearly full, and the request would make the map larger.
-    /// With no bytes required, the index of the stored keys is full instead.
-    #[error("{}", lack_of_space(*free_bytes, *reserve_bytes))]
+    #[error(
+        "the disk is nearly full: {free_bytes} bytes are free, {reserve_bytes} are required (`raftmap status` shows \
+         where); free some space, delete keys, or lower --space-reserve-mib"
+    )]
     DiskFull {
         free_bytes: u64,
         /// The required free space: [`raftmap_state::DiskSpace::required_bytes`].
         reserve_bytes: u64,
     },
+    #[error(
+        "the index of the stored keys has reached its share of the memory: delete long keys, or give the servers \
+         more memory"
+    )]
+    IndexFull,
     /// The server was removed before, which is permanent.
     #[error(
         "server {id} was removed from the cluster, and its ID cannot be reused: create a server with a new ID"
@@ -107,30 +124,7 @@ fn lacking(needed: usize, voters: usize) -> &'static str {
     if needed > voters / 2 + 1 { "a new cluster needs all its initial members once" } else { "no majority" }
 }
 
-fn overload(limit: u64) -> String {
-    match limit {
-        0 => "a long Redis script or transaction is using the same keys".to_owned(),
-        _ => format!("too many requests are waiting: the limit of {limit} requests or bytes is reached"),
-    }
-}
-
-fn lack_of_space(free_bytes: u64, reserve_bytes: u64) -> String {
-    match reserve_bytes {
-        0 => "the index of the stored keys has reached its share of the memory: delete long keys, or give the servers \
-              more memory".to_owned(),
-        _ => format!(
-            "the disk is nearly full: {free_bytes} bytes are free, {reserve_bytes} are required (`raftmap status` shows \
-             where); free some space, delete keys, or lower --space-reserve-mib"
-        ),
-    }
-}
-
 impl Reason {
-    /// The index of the stored keys is full. This released type cannot gain a variant, and a disk of which nothing is
-    /// required is never full.
-    #[doc(hidden)]
-    pub const INDEX_FULL: Self = Self::DiskFull { free_bytes: 0, reserve_bytes: 0 };
-
     /// The failure code in `map.proto`.
     pub fn code(&self) -> Code {
         match self {
@@ -138,12 +132,18 @@ impl Reason {
             Self::NoQuorum { .. } => Code::NoQuorum,
             Self::LeadershipLost => Code::LeadershipLost,
             // Only one membership change is allowed at a time, and the pending one ends soon.
-            Self::Overloaded { .. } | Self::Members(ChangeRefusal::Busy) => Code::Overloaded,
+            Self::Overloaded { .. } | Self::Held | Self::Members(ChangeRefusal::Busy) => Code::Overloaded,
             Self::TooLarge { .. } => Code::TooLarge,
             Self::Deadline => Code::Deadline,
             Self::Behind { .. } => Code::Behind,
-            Self::New | Self::StateLost | Self::Quarantined | Self::StatesDiffer => Code::NodeUnfit,
-            Self::DiskFull { .. } => Code::DiskFull,
+            Self::New
+            | Self::StateLost
+            | Self::Stalled(_)
+            | Self::Lags
+            | Self::Conflict(_)
+            | Self::Quarantined
+            | Self::StatesDiffer => Code::NodeUnfit,
+            Self::DiskFull { .. } | Self::IndexFull => Code::DiskFull,
             Self::Members(_)
             | Self::MemberRemoved { .. }
             | Self::VotesAlready { .. }
@@ -158,7 +158,7 @@ impl Reason {
     pub fn limit(&self) -> Option<u64> {
         match self {
             Self::Overloaded { limit } | Self::TooLarge { limit } => Some(*limit),
-            Self::DiskFull { reserve_bytes, .. } if *self != Self::INDEX_FULL => Some(*reserve_bytes),
+            Self::DiskFull { reserve_bytes, .. } => Some(*reserve_bytes),
             Self::Refused(refusal) => refusal.limit(),
             _ => None,
         }

@@ -391,7 +391,7 @@ mod tests {
     impl Servers {
         fn new(count: u64) -> Self {
             let member = |id| Member { node_id: NodeId(id), incarnation: 1, founding_hash: 1 };
-            let mut peers = Peers::new(member(1), 1);
+            let mut peers = Peers::new(member(1), 1..=1);
             for id in 2..=count {
                 peers.connect(member(id), 1, &StateView::default()).expect("the server is accepted");
             }

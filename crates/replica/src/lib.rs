@@ -33,7 +33,7 @@
 //! **Where to read.** `replica/mod.rs` connects the parts: it passes each event to consensus and to the parts that it
 //! concerns, and turns their decisions into effects. `replica/serving.rs` has the path of a request,
 //! `replica/readiness.rs` when a server is ready, `replica/leading.rs` the tasks of a leader,
-//! and `replica/log_time.rs` how a new leader continues log time. Each part
+//! `replica/log_time.rs` how a new leader continues log time, and `replica/invariants.rs` what always holds. Each part
 //! owns its data and has its own tests:
 //!
 //! | part | decides |
@@ -72,7 +72,6 @@ mod unready;
 pub use batching::recent::RecentMin;
 pub use clock::ClockStatus;
 pub use cluster::formation::{FormationMessage, FormationWait, JoinState, Joined, is_alone};
-#[doc(hidden)]
 pub use cluster::founder::Founder;
 pub use cluster::member_call::MemberCall;
 pub use cluster::peers::RefusalKind;
@@ -83,9 +82,7 @@ pub use disks::vitals::{StateSize, Vitals};
 pub use failure::{Failure, Reason};
 pub use health::StateHealth;
 pub use interface::event::{Effect, Event, Notice, Now, Request, RequestKind, Serves, StopKind};
-pub use interface::peer::{Forward, ForwardReply};
-#[expect(deprecated)]
-pub use interface::released::{PeerBatch, PeerMessage};
+pub use interface::peer::{Forward, ForwardReply, ForwardedCall, PeerBatch, PeerMessage};
 pub use interface::start::{FoundState, StartError, member_of, restore};
 pub use interface::state_worker::StateWorker;
 pub use interface::ticks::Ticks;
@@ -96,10 +93,5 @@ pub use state::digests::{DigestKind, StateDigest};
 pub use state::history::{History, HistoryConflict};
 pub use state::view::StateView;
 pub use status::ReplicaStatus;
+pub use turns::{Admitted, Proposal, TURN_SILENCE_MS_MAX, TurnTime, Turns};
 pub use unready::Unready;
-
-/// The messages that a [`Replica`] uses. No stable crate exposes them, so they can grow.
-pub mod live {
-    pub use crate::interface::peer::{ForwardedCall, PeerBatch, PeerMessage};
-    pub use crate::turns::{Admitted, Proposal, TURN_SILENCE_MS_MAX, TurnTime, Turns};
-}

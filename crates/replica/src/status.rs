@@ -22,7 +22,6 @@ pub struct ReplicaStatus {
     /// a leader, includes those that other servers forwarded.
     pub waits: usize,
     /// Whether this server is the leader, and slows writes because a server lags in applying them.
-    #[doc(hidden)]
     pub slows_writes: bool,
     /// Why this server has recently left leadership to the current leader.
     pub gave_way: Option<GaveWay>,

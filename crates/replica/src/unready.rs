@@ -16,16 +16,16 @@ pub enum Unready {
     /// Requests would fail for this reason.
     #[error("{0}")]
     Fails(Reason),
-    /// The cluster has just formed.
-    #[error("the cluster has just formed, and is about to reach feature level {0}")]
+    /// The cluster has just formed, or has data of an old version.
+    #[error("the cluster is about to reach feature level {0}")]
     Forming(u8),
     /// The server has not reached the state that it had before its start.
     #[error("this server has restarted, and is applying its log again")]
     Recovering,
-    #[error("this server is stuck: {0}")]
+    #[error("{}", Reason::Stalled(*.0))]
     Stalled(Stall),
     /// The server is a follower that lags by seconds, or has not caught up since it found its leader.
-    #[error("this server lags behind the leader, and is catching up: use another server")]
+    #[error("{}", Reason::Lags)]
     Behind,
     /// No server serves until the new leader has applied the entries of earlier terms.
     #[error("a new leader was elected, and this server is still applying older entries")]

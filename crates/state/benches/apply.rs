@@ -5,11 +5,11 @@ use bytes::Bytes;
 use divan::Bencher;
 use divan::counter::ItemsCount;
 use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
-use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    DiskEngine, DiskOptions, Engine, MapName, MemoryEngine, Put, PutEntry, SessionId, SessionLimits,
-    SessionTag, StateMachine, Write, WriteRequest,
+    Body, Command, Engine, MapName, MemoryEngine, Put, PutEntry, SessionId, SessionLimits, SessionTag,
+    StateMachine, Write, WriteRequest,
 };
+use raftmap_state_disk::{DiskEngine, DiskOptions};
 
 const KEYS: [u32; 2] = [10_000, 1_000_000];
 const BATCHES: [u64; 3] = [1, 16, 64];

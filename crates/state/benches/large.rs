@@ -5,11 +5,11 @@ use std::num::NonZeroU64;
 use bytes::Bytes;
 use divan::Bencher;
 use raftmap_raft::{Entry, GroupId, Payload, Term};
-use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    Condition, DiskEngine, DiskOptions, Expected, LEVEL, MapName, Operation, PackedTxn, PutEntry, StageId,
-    Staging, StateMachine,
+    Body, Command, Condition, Expected, LEVEL, MapName, Operation, PackedTxn, PutEntry, StageId, Staging,
+    StateMachine,
 };
+use raftmap_state_disk::{DiskEngine, DiskOptions};
 use tempfile::TempDir;
 
 /// That of the server. New memory is a large part of the cost.

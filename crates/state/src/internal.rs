@@ -16,7 +16,6 @@ pub(crate) const TIMERS_END: &[u8] = b"\0raftmap timer\x01";
 
 /// The key of the messages with the keyspace events of a transaction. It begins like that of a timer, so Redis clients
 /// cannot use it.
-#[doc(hidden)]
 pub const EVENTS_KEY: &[u8] = b"\0raftmap timer\0events";
 
 /// The key of a collection that is being imported ends with this and a number in hexadecimal.

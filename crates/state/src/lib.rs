@@ -29,80 +29,61 @@
 //! | `read` | reads from other threads |
 //! | `large`, `versioned`, `watch` | writes of any size, the map of etcd's clients, and the latest changes |
 //! | `rows` | lookups, scans, and the changes of a batch |
-//! | `engine`, `error` | storage on disk and in memory, and its failures |
+//! | `engine`, `error` | what storage must do, storage in memory, and its failures |
 //! | `validate`, `limits`, `internal` | what a request may contain |
 //! | `format` | the encodings of commands, results and rows |
 //! | `model` | requests, commands and results as plain values |
 
-mod earlier_names;
-mod engine;
-mod error;
-mod format;
-#[doc(hidden)]
+#![allow(missing_docs, reason = "internal crate: most names need no comment")]
+
+pub mod engine;
+pub mod error;
+pub mod format;
 pub mod internal;
 mod large;
 pub mod limits;
 mod machine;
-mod model;
+pub mod model;
+mod mutex;
 mod read;
-mod released;
 mod rows;
 mod snapshot;
 pub mod validate;
-#[doc(hidden)]
 pub mod versioned;
 mod watch;
 
-#[expect(deprecated, reason = "programs use these names")]
-pub use earlier_names::{FailureCode, Introduction, LEVEL_OF_DRAWN_SESSIONS};
-pub use engine::DiskOptions;
-#[doc(hidden)]
 pub use engine::space::DiskSpace;
-#[doc(hidden)]
 pub use engine::{
-    Damage, DamagedValue, DiskEngine, DiskIngest, DiskSnapshot, Engine, FileCheck, FreshDiskEngine, Ingest,
-    Loss, MemoryEngine, MemoryIngest, MemorySnapshot, Miss, ReadMemory, ReadShare, Repair, Row, RowChange,
-    RowCopy, Snapshot, Usage, attempt, awaiting_repairs, has_missed, may_have_waited, shadow,
-    without_waiting,
+    Damage, Engine, Ingest, MemoryEngine, MemoryIngest, MemorySnapshot, Miss, ReadMemory, ReadShare, Row,
+    RowChange, Snapshot, Usage, attempt, awaiting_repairs, has_missed, may_have_waited, without_waiting,
 };
 pub use error::{EngineError, StateError};
-pub use format::{DecodeError, ELEMENT_NAME_BYTES_MAX};
-#[doc(hidden)]
-pub use format::{RequestBytes, decode_result, encode_result, redis};
-#[doc(hidden)]
+pub use format::{
+    DecodeError, DecodedCommand, ELEMENT_NAME_BYTES_MAX, RequestBytes, decode_result, encode_result, redis,
+};
 pub use large::{PackedTxn, Staging};
-#[doc(hidden)]
 pub use machine::{MILESTONE_ENTRIES, Persistence, StateMachine};
-#[doc(hidden)]
 pub use model::address::Address;
 pub use model::answer::{
     Answer, DeleteAnswer, DropMapAnswer, GetAnswer, OperationResult, Outcome, PutAnswer, Refusal, ScanAnswer,
     SessionOpened, TxnAnswer,
 };
 pub use model::code::Code;
-#[doc(hidden)]
 pub use model::command::{
-    Blocks, Commit, NewSession, Part, Predecessor, SessionLimits, StageId, Write, WriteId,
+    Blocks, Body, Command, Commit, Member, MemberAddress, NewSession, Part, Predecessor, SessionLimits,
+    StageId, Write, WriteId,
 };
-pub use model::command::{Member, MemberAddress};
 pub use model::expiry_time::ExpiryTime;
 pub use model::key_range::KeyRange;
 pub use model::level::{
-    LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_QUEUES, LEVEL_OF_RANDOM_SESSIONS,
-    LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES,
-    LEVEL_OF_VERSIONS, LEVEL_OF_WAITS,
-};
-#[doc(hidden)]
-pub use model::level::{
-    LEVEL_OF_CALLBACKS, LEVEL_OF_CLAIMS, LEVEL_OF_HEADS, LEVEL_OF_IDENTITY, LEVEL_OF_LARGE_WRITES,
-    LEVEL_OF_MAP_TXNS, LEVEL_OF_OUTAGES, LEVEL_OF_PEER_VARIANTS, LEVEL_OF_PREDECESSORS, LEVEL_OF_RANGE_TXNS,
-    LEVEL_OF_ROW_COPIES, LEVEL_OF_SPLICES, LEVEL_OF_TERM_HISTORY, LEVEL_OF_TURNS, LEVEL_OF_VALUE_FILES,
+    LEVEL, LEVEL_FIRST, LEVEL_MIN, LEVEL_OF_CLAIMS, LEVEL_OF_ELEMENTS, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES,
+    LEVEL_OF_MAP_TXNS, LEVEL_OF_MAPS, LEVEL_OF_OUTAGES, LEVEL_OF_PREDECESSORS, LEVEL_OF_RANDOM_SESSIONS,
+    LEVEL_OF_RANGE_TXNS, LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS, LEVEL_OF_TERM_HISTORY,
+    LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_TURNS, LEVEL_OF_VALUE_FILES, LEVEL_OF_VERSIONS,
     LEVEL_OF_WHOLE_LEASES,
 };
 pub use model::map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};
-#[doc(hidden)]
 pub use model::map_txn::{MapTxn, TXN_MAPS_MAX};
-#[doc(hidden)]
 pub use model::range_condition::{RangeCondition, RangeSummary, TXN_RANGES_MAX};
 pub use model::record::Record;
 pub use model::request::{
@@ -110,48 +91,25 @@ pub use model::request::{
     Operation, PublishEntry, Put, PutEntry, RenameEntry, Scan, SessionId, SessionTag, Txn, Watch, WatchFrom,
     WriteRequest,
 };
-#[doc(hidden)]
 pub use model::term_history::{HISTORY_TERMS_MAX, TermHistory, TermStart};
-#[doc(hidden)]
 pub use model::time_offset::TimeOffset;
 pub use model::trace::TraceContext;
-#[doc(hidden)]
 pub use model::turn::{Claim, MapRange, Scope, Turn, TurnId, TurnStep, Unwritten, Written};
-#[doc(hidden)]
+pub use mutex::locked;
 pub use read::element_view::{ElementView, Elements, ElementsId, KeyHead, ListedKey, UnreadValue};
-#[doc(hidden)]
 pub use read::map_size::MapSize;
-#[doc(hidden)]
 pub use read::reader::{MapView, ReadError, Reader};
-#[doc(hidden)]
 pub use read::summarizer::Summarizer;
-#[doc(hidden)]
 pub use read::watcher::Watcher;
-#[doc(hidden)]
-pub use released::{Body, Command, DecodedCommand};
-#[doc(hidden)]
 pub use rows::applied_state::AppliedState;
 pub use rows::digest::{ContentDigest, Digest};
-#[doc(hidden)]
 pub use rows::records::{ClusterIdentity, Records, RecordsChange};
-#[doc(hidden)]
-pub use rows::scan::KeyCount;
-pub use rows::scan::ScanCursor;
-#[doc(hidden)]
+pub use rows::scan::{KeyCount, ScanCursor};
 pub use rows::tracker::Tracked;
 pub use rows::whole_hash::WHOLE_HASH_BYTES_MAX;
-#[doc(hidden)]
 pub use snapshot::{
     CHUNK_BYTES_MAX, CHUNK_HEAD_BYTES, Discarded, Excerpt, OfNewCluster, SnapshotChunks, SnapshotError,
     SnapshotHeader, SnapshotInstall, SnapshotReader, chunk_bytes,
 };
-#[doc(hidden)]
 pub use watch::{Awaited, ChangedKeys, Fed, Feed};
 pub use watch::{ChangeCause, MapChange, Moment, WatchPage};
-
-/// The commands that servers use. No release has offered these types, so they can grow.
-#[doc(hidden)]
-pub mod live {
-    pub use crate::format::DecodedCommand;
-    pub use crate::model::command::{Body, Command};
-}

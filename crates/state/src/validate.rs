@@ -141,15 +141,6 @@ pub fn check_member_address(member_address: &MemberAddress) -> Result<(), Invali
     Ok(())
 }
 
-/// The earlier name of [`check_member_address`].
-///
-/// # Errors
-/// The first violation.
-#[deprecated(note = "use `check_member_address`")]
-pub fn check_introduction(address: &MemberAddress) -> Result<(), InvalidRequest> {
-    check_member_address(address)
-}
-
 impl RequestLimits {
     /// The limits for imports, which bring in whatever the Redis port stores. A value limit below the default still
     /// applies, because an operator has chosen it.

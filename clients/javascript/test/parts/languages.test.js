@@ -10,7 +10,7 @@ const read = (/** @type {string} */ path) => readFileSync(new URL(`../../../../$
 test("the calls have the same names as in Python", () => {
   const [, python] = read("clients/python/src/raftmap/_client.py").split(/^class /m);
   const camelCase = (/** @type {string} */ name) => name.replace(/_(.)/g, (_, letter) => letter.toUpperCase());
-  const theirs = [...python.matchAll(/^ {4}def ([a-z]\w*)\(/gm)].map(([, name]) => camelCase(name));
+  const theirs = [...python.matchAll(/^ {4}def ([a-z]\w*)[[(]/gm)].map(([, name]) => camelCase(name));
   const own = Object.getOwnPropertyNames(Client.prototype).filter((name) => name !== "constructor");
   assert.deepEqual(new Set(own), new Set(theirs));
 });

@@ -6,9 +6,9 @@ use std::time::Instant;
 
 use clap::Args;
 use indicatif::{ProgressBar, ProgressStyle};
-use raftmap::backup::{BackupReader, BackupSummary};
-use raftmap::state::Discarded;
 use raftmap_client::{Client, Code, Error};
+use raftmap_node::backup::{BackupReader, BackupSummary};
+use raftmap_state::Discarded;
 use serde_json::json;
 
 use crate::client::connect::ConnectArgs;

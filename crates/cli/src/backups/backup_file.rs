@@ -6,8 +6,8 @@ use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
-use raftmap::backup::{BackupError, BackupHeader, BackupSummary, Origin, is_backup, read_from};
-use raftmap::state::{Ingest, SnapshotInstall};
+use raftmap_node::backup::{BackupError, BackupHeader, BackupSummary, Origin, is_backup, read_from};
+use raftmap_state::{Ingest, SnapshotInstall};
 
 use super::backup::progress_bar;
 use crate::exit::Failure;

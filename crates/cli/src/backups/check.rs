@@ -4,8 +4,8 @@ use std::env;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raftmap::stopped::{CheckReport, Finding, StoppedError, check};
 use raftmap_log::{IDENTITY_FILE, OpenError};
+use raftmap_node::stopped::{CheckReport, Finding, StoppedError, check};
 use serde_json::json;
 
 use super::check_backups::{self, Folder};

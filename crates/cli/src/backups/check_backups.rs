@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use indicatif::ProgressBar;
-use raftmap::backup::{BackupSummary, is_backup};
+use raftmap_node::backup::{BackupSummary, is_backup};
 use serde_json::{Value, json};
 
 use super::backup_file::{self, BackupFile};

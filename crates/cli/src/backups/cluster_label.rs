@@ -3,8 +3,8 @@
 use std::fmt;
 
 use bytes::Bytes;
-use raftmap::backup::BackupHeader;
 use raftmap_client::Client;
+use raftmap_node::backup::BackupHeader;
 use raftmap_state::{ClusterIdentity, Discarded, EngineError, Ingest, MemoryEngine};
 
 use crate::exit::Failure;

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
-use raftmap::backup::OutFile;
-use raftmap::stopped::{RecoverError, Survivor, Survivors};
 use raftmap_log::ServerAddresses;
+use raftmap_node::backup::OutFile;
+use raftmap_node::stopped::{RecoverError, Survivor, Survivors};
 use raftmap_raft::{LogPosition, Membership, NodeId};
 use serde_json::{Value, json};
 

@@ -5,13 +5,13 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raftmap::backup::{
+use raftmap_log::ServerAddresses;
+use raftmap_node::backup::{
     BackupSummary, GenerationError, OutFile, RestoreError, RestorePlan, Restored, generation_of, restore_from,
 };
-use raftmap::startup::{parse_id, parse_member};
-use raftmap::stopped::Survivor;
-use raftmap::tls::identity::ClusterName;
-use raftmap_log::ServerAddresses;
+use raftmap_node::startup::{parse_id, parse_member};
+use raftmap_node::stopped::Survivor;
+use raftmap_node::tls::identity::ClusterName;
 use raftmap_raft::{LogIndex, NodeId};
 use serde_json::json;
 

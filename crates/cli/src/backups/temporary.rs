@@ -6,7 +6,7 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::PermissionsExt;
 
-use raftmap_state::{DiskEngine, DiskOptions, FreshDiskEngine};
+use raftmap_state_disk::{DiskEngine, DiskOptions, FreshDiskEngine};
 use tempfile::TempDir;
 
 use crate::exit::Failure;

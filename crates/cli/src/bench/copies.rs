@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use raftmap::local_cluster::{LocalCluster, bytes_below};
-use raftmap::node::NodeId;
+use raftmap_local_cluster::{LocalCluster, bytes_below};
+use raftmap_node::node::NodeId;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 

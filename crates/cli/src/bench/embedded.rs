@@ -3,12 +3,12 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftmap::api::{Call, GetValueInput, ProposeValueInput, ReadOptions};
-use raftmap::local_cluster::LocalCluster;
-use raftmap::state::{Get, Put, PutEntry};
-use raftmap::tls::config::TlsFiles;
-use raftmap::{Node, NodeConfig, ReadAndWrite};
+use raftmap_local_cluster::LocalCluster;
+use raftmap_node::api::{Call, GetValueInput, ProposeValueInput, ReadOptions};
+use raftmap_node::tls::config::TlsFiles;
+use raftmap_node::{Node, NodeConfig, ReadAndWrite};
 use raftmap_proto::v1;
+use raftmap_state::{Get, Put, PutEntry};
 
 use super::super::exit::Failure;
 

@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
-use raftmap::local_cluster::LocalCluster;
 use raftmap_client::Client;
+use raftmap_local_cluster::LocalCluster;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 

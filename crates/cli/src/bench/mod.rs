@@ -23,8 +23,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use raftmap::local_cluster::{CLIENT, LocalCluster, LocalPlan};
 use raftmap_client::Client;
+use raftmap_local_cluster::{CLIENT, LocalCluster, LocalPlan};
 use serde_json::json;
 use tempfile::TempDir;
 use tokio::signal::unix::{SignalKind, signal};

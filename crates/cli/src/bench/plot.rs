@@ -4,7 +4,7 @@ use std::path::Path;
 
 use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
 use plotters::prelude::*;
-use raftmap::backup::OutFile;
+use raftmap_node::backup::OutFile;
 
 use super::super::exit::Failure;
 use super::latencies::Second;

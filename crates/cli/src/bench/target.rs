@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::stores::{Etcd, Redis, RedisWrite};
 use bytes::Bytes;
 use clap::ValueEnum;
-use raftmap::Node;
 use raftmap_client::Client;
+use raftmap_node::Node;
 
 use super::super::exit::Failure;
 use super::embedded;

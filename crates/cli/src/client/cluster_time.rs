@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use raftmap_client::{Client, Code, Moment};
+use raftmap_client::{Client, Moment};
 
 use crate::exit::Failure;
 
@@ -13,13 +13,9 @@ pub(crate) struct ClusterTime {
 }
 
 impl ClusterTime {
-    /// `None` if the server is too old to tell.
-    pub(crate) async fn of(client: &Client) -> Result<Option<Self>, Failure> {
-        match client.cluster_time_ms().await {
-            Ok(time_ms) => Ok(Some(Self { since_epoch: Duration::from_millis(time_ms), at: Moment::now() })),
-            Err(error) if error.cause().code == Some(Code::UNSUPPORTED) => Ok(None),
-            Err(error) => Err(Failure::of_read(error)),
-        }
+    pub(crate) async fn of(client: &Client) -> Result<Self, Failure> {
+        let time_ms = client.cluster_time_ms().await.map_err(Failure::of_read)?;
+        Ok(Self { since_epoch: Duration::from_millis(time_ms), at: Moment::now() })
     }
 
     pub(crate) fn of_this_machine() -> Self {

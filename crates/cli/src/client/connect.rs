@@ -15,9 +15,9 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command};
 use futures::FutureExt;
 use futures::future::LocalBoxFuture;
-use raftmap::survey;
-use raftmap::users::{Token, TokenError};
 use raftmap_client::{Client, DEFAULT_ATTEMPT_TIMEOUT, Identity, Security, Tls, certificate_names};
+use raftmap_node::survey;
+use raftmap_node::users::{Token, TokenError};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 

@@ -1,8 +1,8 @@
 //! Describes the state of servers in words.
 
-use raftmap::node::LOST_MAJORITY;
-use raftmap::survey::{Away, ClusterView};
 use raftmap_client::MemberStatus;
+use raftmap_node::node::LOST_MAJORITY;
+use raftmap_node::survey::{Away, ClusterView};
 use raftmap_proto::v1::member_status::State;
 use raftmap_raft::NodeId;
 

@@ -5,9 +5,9 @@ use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use raftmap::local_cluster::{CLIENT, LocalCluster, LocalPlan, Network, OPERATOR};
-use raftmap::survey::Watch;
 use raftmap_client::Client;
+use raftmap_local_cluster::{CLIENT, LocalCluster, LocalPlan, Network, OPERATOR};
+use raftmap_node::survey::Watch;
 use raftmap_raft::NodeId;
 use ratatui::crossterm::event::KeyCode;
 use tokio::task::JoinSet;

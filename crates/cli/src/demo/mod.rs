@@ -14,9 +14,9 @@ use std::time::{Duration, Instant};
 
 use clap::Args;
 use futures::stream::{self, StreamExt};
-use raftmap::local_cluster::{CLIENT, LocalCluster, LocalPlan};
-use raftmap::survey;
 use raftmap_client::Client;
+use raftmap_local_cluster::{CLIENT, LocalCluster, LocalPlan};
+use raftmap_node::survey;
 use raftmap_raft::NodeId;
 use tokio::signal::unix::{SignalKind, signal};
 

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::process::Command;
 
-use raftmap::local_cluster::{LocalCluster, LocalClusterError, free_loopback_addresses};
+use raftmap_local_cluster::{LocalCluster, LocalClusterError};
+use raftmap_node::free_loopback_addresses;
 use raftmap_raft::NodeId;
 
 use super::super::exit::Failure;

@@ -9,7 +9,6 @@ use std::time::Instant;
 
 use clap::{Args, ValueEnum};
 use data_encoding::BASE64;
-use raftmap::text::{Utf16, strip_bom};
 use raftmap_client::{Client, Entry};
 use raftmap_proto::v1::ChangeEtcdRequest;
 use raftmap_redis::dump::is_timer_of_key;
@@ -26,6 +25,7 @@ use crate::client::map_notes;
 use crate::io::encoding::Encoding;
 use crate::io::output;
 use crate::io::sink::Sink;
+use crate::io::text::has_alternating_zeros;
 use crate::keys::scan::{Range, RangeArgs};
 
 const EXAMPLES: &str = "\
@@ -530,7 +530,7 @@ fn unsupported_reason(entry: &Entry, line: &[u8], is_first: bool) -> Option<&'st
         // An import would regard it as part of the line break.
         () if entry.value.ends_with(b"\r") => Some("its value ends with a carriage return"),
         // An import would detect the wrong encoding.
-        () if is_first && (Utf16::of(line).is_some() || strip_bom(line).len() < line.len()) => {
+        () if is_first && (encoding_rs::Encoding::for_bom(line).is_some() || has_alternating_zeros(line)) => {
             Some("with its value, it looks like text in another encoding")
         }
         () => None,

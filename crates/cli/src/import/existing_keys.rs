@@ -3,7 +3,7 @@
 //! A file is merged with them. A move from Redis is refused: after a rehearsal, they would bring back what Redis has
 //! deleted since, such as finished jobs.
 
-use raftmap_client::{Client, Code, Error};
+use raftmap_client::Client;
 use raftmap_redis::{DATABASES, map_of_database};
 
 use crate::client::map_notes::{described, listed};
@@ -33,7 +33,7 @@ impl ExistingKeys {
         if maps.is_empty() {
             return Ok(());
         }
-        let all = match maps_with_keys(client).await {
+        let all = match client.maps().await {
             Err(error) if self.must_be_empty => return Err(Failure::of_read(error)),
             all => all.unwrap_or_default(),
         };
@@ -70,16 +70,5 @@ impl ExistingKeys {
 
     pub(super) fn found(&self) -> &[String] {
         &self.found
-    }
-}
-
-async fn maps_with_keys(client: &Client) -> Result<Vec<String>, Error> {
-    match client.maps().await {
-        // A cluster of an earlier version has only the default map.
-        Err(error) if error.cause().code == Some(Code::UNSUPPORTED) => {
-            let page = client.map("").scan().keys_only().limit(1).await?.next_page().await?;
-            Ok(page.filter(|page| !page.entries.is_empty()).map(|_| String::new()).into_iter().collect())
-        }
-        maps => maps,
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use data_encoding::{BASE64, DecodeError, HEXLOWER_PERMISSIVE};
-use raftmap::text::strip_bom;
+use raftmap_node::text::strip_bom;
 use raftmap_redis::dump::is_complete;
 use raftmap_state::ElementChanges;
 use raftmap_state::internal::{is_import_key, needs_elements};

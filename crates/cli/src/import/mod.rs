@@ -30,8 +30,8 @@ use clap::Args;
 use futures::stream::{FuturesUnordered, StreamExt};
 use raftmap_client::Client;
 use raftmap_redis::{DATABASES, map_of_database};
+use raftmap_state::MapName;
 use raftmap_state::internal::is_timer;
-use raftmap_state::{LEVEL_FIRST, MapName};
 use serde_json::json;
 
 use self::existing_keys::ExistingKeys;
@@ -46,13 +46,13 @@ use self::progress::{ImportIdentity, Progress, ProgressError, progress_bar};
 use self::redis::connection::names_database;
 use self::redis::redis_copy::{Databases, RedisCopy};
 use self::redis::running_redis::Scope;
-use self::send::batches::{Batches, bytes_of, has_large_part, write_batch};
+use self::send::batches::{Batches, bytes_of, write_batch};
 use self::send::in_flight::InFlight;
 use self::send::sizes::Largest;
 use super::exit::{self, Failure};
 use crate::client::cluster_time::ClusterTime;
 use crate::client::connect::{ConnectArgs, block_on_all_cores};
-use crate::client::features::{Features, Limits};
+use crate::client::limits::Limits;
 use crate::io::output::{self, counted};
 
 const EXAMPLES: &str = "\
@@ -229,11 +229,7 @@ impl Import {
                 if self.from_redis.is_some() {
                     existing.look(&client).await?;
                 }
-                Ok(RedisCopy::new(
-                    Features::of(&client).await?,
-                    Limits::of(&client.map("")).await?,
-                    databases,
-                ))
+                Ok(RedisCopy::new(Limits::of(&client.map("")).await?, databases))
             })
         };
         let ((sources, mut left_out), remainder) = match &self.from_redis {
@@ -300,18 +296,13 @@ impl Import {
         total: &mut Counts,
     ) -> Result<Option<Progress>, Failure> {
         let (map, Source { mut file, format, database }) = (source.map(), source);
-        let (mut content, mut needed) = (Hashed::new(&file), (0, 0));
-        let (mut timers, mut has_large_parts, mut largest) = (Vec::new(), false, Largest::default());
+        let mut content = Hashed::new(&file);
+        let (mut timers, mut largest) = (Vec::new(), Largest::default());
         let mut has_times = false;
         let lines = Lines::new(&mut content, format).inspect(|line| {
             has_times |= line.as_ref().is_ok_and(|line| line.expires_at_ms.is_some());
             timers.extend(line.iter().filter(|line| is_timer(&line.key)).cloned());
             line.iter().for_each(|line| largest.add(line));
-            has_large_parts |= line.as_ref().is_ok_and(has_large_part);
-            let level = line.as_ref().map(|line| {
-                (crate::client::features::level_of(&line.value, !line.elements.is_empty()), line.number)
-            });
-            needed = level.ok().filter(|(level, _)| *level > needed.0).unwrap_or(needed);
         });
         let last_lines = LastLines::read(lines.filter(is_of_user), fastrand::u64(..))
             .map_err(|error| self.malformed(&error))?;
@@ -322,12 +313,8 @@ impl Import {
             let client = self.connect.bulk_client().await?;
             let client = map.as_ref().map_or(client.clone(), |map| client.map(map));
             let members = client.cluster_members().await.map_err(Failure::of_read)?;
-            crate::client::features::check(&client, !self.connect.map()?.is_empty(), needed).await?;
-            // Asking can take seconds during an upgrade.
-            let features =
-                if has_large_parts { Features::of(&client).await? } else { Features { level: LEVEL_FIRST } };
-            if largest.refusal(&client, features).await.is_some() {
-                self.check_last_lines(&client, features, &file, format, &last_lines).await?;
+            if largest.refusal(&client).await.is_some() {
+                self.check_last_lines(&client, &file, format, &last_lines).await?;
             }
             // An import that continues would find its own keys.
             if !self.has_begun(database) {
@@ -339,15 +326,17 @@ impl Import {
                 progress.check_map(&client).await?;
             }
             // The times of a running Redis were computed with this machine's clock.
-            let time =
-                if has_times && self.from_redis.is_none() { ClusterTime::of(&client).await? } else { None };
-            let target = (features, time.unwrap_or_else(ClusterTime::of_this_machine));
+            let time = if has_times && self.from_redis.is_none() {
+                ClusterTime::of(&client).await?
+            } else {
+                ClusterTime::of_this_machine()
+            };
             let mut source = Hashed::new(&file);
             let written =
-                self.write(&client, target, &mut source, format, &last_lines, progress.as_mut()).await;
+                self.write(&client, time, &mut source, format, &last_lines, progress.as_mut()).await;
             let written = match written {
                 Ok(_) if source.digest() != content => Err(Stop::Changed(String::new())),
-                Ok(counts) => write_timers(&client, target, timers).await.map(|()| counts),
+                Ok(counts) => write_timers(&client, time, timers).await.map(|()| counts),
                 failed => failed,
             };
             let progress = progress.map(|progress| save_progress(progress, &written)).transpose();
@@ -369,7 +358,6 @@ impl Import {
     async fn check_last_lines(
         &self,
         client: &Client,
-        features: Features,
         mut file: &File,
         format: Format,
         last_lines: &LastLines,
@@ -378,7 +366,7 @@ impl Import {
         let lines = Lines::new(Hashed::new(file), format).filter(is_of_user);
         lines.filter(|line| check.is_last(line)).flatten().for_each(|line| largest.add(&line));
         file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
-        largest.refusal(client, features).await.map_or(Ok(()), Err)
+        largest.refusal(client).await.map_or(Ok(()), Err)
     }
 
     fn path(&self) -> &Path {
@@ -422,7 +410,7 @@ impl Import {
     async fn write(
         &self,
         client: &Client,
-        target: (Features, ClusterTime),
+        time: ClusterTime,
         source: &mut Hashed<&File>,
         format: Format,
         last_lines: &LastLines,
@@ -455,7 +443,7 @@ impl Import {
                 // Every line was valid in the first pass.
                 let batch = batch.map_err(|error| Stop::Changed(format!(" ({error})")))?;
                 let sent = in_flight.begin(bytes_of(&batch), Instant::now());
-                writes.push(async move { (sent, write_batch(client, target, request, batch).await) });
+                writes.push(async move { (sent, write_batch(client, time, request, batch).await) });
             }
             let Some((sent, written)) = writes.next().await else { break };
             in_flight.end(sent, Instant::now());
@@ -548,13 +536,9 @@ fn is_of_user(line: &Result<Line, LineError>) -> bool {
 }
 
 /// Timers are written last. A receipt puts its job back at once, and the import of its queue would overwrite that.
-async fn write_timers(
-    client: &Client,
-    target: (Features, ClusterTime),
-    timers: Vec<Line>,
-) -> Result<(), Stop> {
+async fn write_timers(client: &Client, time: ClusterTime, timers: Vec<Line>) -> Result<(), Stop> {
     for batch in Batches::of(timers.into_iter().map(Ok::<_, LineError>)).flatten() {
-        write_batch(client, target, 0, batch).await.map_err(Failure::after_a_write)?;
+        write_batch(client, time, 0, batch).await.map_err(Failure::after_a_write)?;
     }
     Ok(())
 }

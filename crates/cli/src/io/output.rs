@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-pub(crate) use raftmap::text::counted;
+pub(crate) use raftmap_node::text::counted;
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
 
 use crate::exit::Failure;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use raftmap::backup::{OutFile, OutFileError};
+use raftmap_node::backup::{OutFile, OutFileError};
 
 use crate::exit::Failure;
 

@@ -1,11 +1,12 @@
-//! Text from files and pipes, with size limits. `raftmap::text` handles the encoding.
+//! Text from files and pipes, with size limits. `raftmap_node::text` handles the encoding.
 
 use std::fs::File;
-use std::io::{self, BufRead, Read};
+use std::io::{self, BufRead, Read, Write};
 use std::path::Path;
 
-use raftmap::text;
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
 pub(crate) use raftmap_client::listed;
+use raftmap_node::text;
 
 /// Enough for the base64 encoding of a 64 MiB value, the largest that any server accepts.
 pub(crate) const LINE_BYTES_MAX: usize = 96 << 20;
@@ -50,6 +51,40 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
 /// Whether a password ends in a line break, as one from a file often does. Other stores compare it with that.
 pub(crate) fn has_line_end(password: &str) -> bool {
     password.ends_with(['\r', '\n'])
+}
+
+/// The encoding of a text that begins with a byte-order mark of UTF-16.
+pub(crate) fn marked_utf16(head: &[u8]) -> Option<&'static Encoding> {
+    Encoding::for_bom(head).map(|(encoding, _)| encoding).filter(|encoding| *encoding != UTF_8)
+}
+
+/// Whether every other byte of the first line is zero, as in UTF-16 without its mark. Keys and values may be any bytes, so
+/// such a file would otherwise be imported with the zeros.
+pub(crate) fn has_alternating_zeros(head: &[u8]) -> bool {
+    let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
+    line.len() >= 4 && line.array_windows().all(|[first, second]| (*first == 0) != (*second == 0))
+}
+
+/// Converts a text of any size to UTF-8.
+pub(crate) fn transcode(
+    encoding: &'static Encoding,
+    mut input: impl BufRead,
+    output: &mut impl Write,
+) -> io::Result<()> {
+    let (mut decoder, mut text) = (encoding.new_decoder(), vec![0; 64 << 10]);
+    loop {
+        let bytes = input.fill_buf()?;
+        let is_last = bytes.is_empty();
+        let (result, read, written) = decoder.decode_to_utf8_without_replacement(bytes, &mut text, is_last);
+        if let DecoderResult::Malformed(..) = result {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "invalid UTF-16: half a character"));
+        }
+        output.write_all(&text[..written])?;
+        input.consume(read);
+        if is_last {
+            return Ok(());
+        }
+    }
 }
 
 #[cfg(test)]

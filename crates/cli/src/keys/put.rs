@@ -13,7 +13,7 @@ use raftmap_state::validate::InvalidRequest;
 use serde_json::{Map, json};
 
 use super::ttl::{KeepTtlArg, TtlArgs, put_keeping_ttl};
-use crate::client::features::Limits;
+use crate::client::limits::Limits;
 use crate::client::request::{Connection, Request};
 use crate::exit::{self, Failure};
 use crate::io::encoding::Encoding;
@@ -124,7 +124,7 @@ pub(crate) async fn naming_value_limit<T>(
     {
         let (actual, limit) = (bytes as u64, value_bytes_max as u64);
         let too_large = InvalidRequest::TooLarge { field: "value", actual, limit, unit: "bytes" };
-        let (reason, field) = (raftmap::api::Failure::from(too_large).reason, "value".to_owned());
+        let (reason, field) = (raftmap_node::api::Failure::from(too_large).reason, "value".to_owned());
         return Err(Error::NotApplied(Box::new(Cause { reason, field, limit, ..Cause::clone(cause) })));
     }
     result

@@ -4,8 +4,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use clap::Args;
-use raftmap::text::parse_ttl;
 use raftmap_client::{Cause, Client, Entry, Error, Expected, Operation, TxnAnswer};
+use raftmap_node::text::parse_ttl;
 
 #[derive(Args)]
 #[group(multiple = false)]

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
-use raftmap::node::LOST_MAJORITY;
-use raftmap::survey::{Away, ClusterView, MemberView, Survey};
 use raftmap_client::MemberStatus;
+use raftmap_node::node::LOST_MAJORITY;
+use raftmap_node::survey::{Away, ClusterView, MemberView, Survey};
 use raftmap_proto::v1::SummaryResponse;
 use raftmap_proto::v1::member::Role;
 use raftmap_raft::NodeId;

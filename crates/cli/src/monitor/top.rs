@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use raftmap::survey::{Survey, Watch};
+use raftmap_node::survey::{Survey, Watch};
 use ratatui::crossterm::event::KeyCode;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::MissedTickBehavior;

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, Subcommand};
-use raftmap::users::Remarks;
+use raftmap_node::users::Remarks;
 use serde::Serialize;
 use serde_json::json;
 

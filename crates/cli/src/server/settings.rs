@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use clap::builder::{BoolishValueParser, Resettable};
 use clap::error::ErrorKind;
 use clap::{Arg, ArgAction, Command};
-use raftmap::text::lookalike;
+use raftmap_node::text::lookalike;
 use toml::Spanned;
 
 use crate::arguments::error_text;

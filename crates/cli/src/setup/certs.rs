@@ -4,8 +4,8 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::Args;
-use raftmap::tls::certs::{Authority, LIFETIME};
-use raftmap::tls::identity::{ClusterName, Role};
+use raftmap_node::tls::certs::{Authority, LIFETIME};
+use raftmap_node::tls::identity::{ClusterName, Role};
 use raftmap_raft::NodeId;
 use serde_json::json;
 
@@ -66,7 +66,7 @@ pub(crate) struct Certs {
 fn parse_server(text: &str) -> Result<(NodeId, Vec<String>), String> {
     let (id, hosts) = text.split_once('=').ok_or("use ID=HOST, for example 1=host1")?;
     let hosts: Vec<String> = hosts.split(',').map(str::to_owned).collect();
-    Ok((raftmap::startup::parse_id(id)?, hosts))
+    Ok((raftmap_node::startup::parse_id(id)?, hosts))
 }
 
 impl Certs {

@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raftmap::node;
-use raftmap::startup::{init_joining, parse_id, parse_member};
-use raftmap::tls::identity::ClusterName;
 use raftmap_client::cluster::{Member, Role};
 use raftmap_client::{Client, Identity, Security, Tls};
 use raftmap_log::{Identity as ServerIdentity, ServerAddresses};
+use raftmap_node::node;
+use raftmap_node::startup::{init_joining, parse_id, parse_member};
+use raftmap_node::tls::identity::ClusterName;
 use raftmap_raft::NodeId;
 use serde_json::json;
 

@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raftmap::backup::{OutFile, OutFileError};
-use raftmap::users;
+use raftmap_node::backup::{OutFile, OutFileError};
+use raftmap_node::users;
 
 use crate::exit::{self, Failure};
 use crate::io::output;

@@ -8,8 +8,8 @@ use std::path::PathBuf;
 use std::pin::pin;
 
 use futures::FutureExt;
-use raftmap::tls::identity::Identity;
 use raftmap_client::Security;
+use raftmap_node::tls::identity::Identity;
 use rustix::stdio::stdin;
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
 use rustls::pki_types::CertificateDer;

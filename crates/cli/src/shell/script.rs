@@ -3,11 +3,11 @@
 use std::future::pending;
 use std::io::stdin;
 
-use raftmap::text::{Utf16, strip_bom};
+use raftmap_node::text::strip_bom;
 
 use super::commands::{Commands, Next};
 use crate::exit::Failure;
-use crate::io::text::{LINE_BYTES_MAX, read_line};
+use crate::io::text::{LINE_BYTES_MAX, has_alternating_zeros, marked_utf16, read_line};
 
 /// Runs all lines of standard input. Stops at the first failure, unless `keep_going` is set.
 pub(super) fn run(commands: &Commands, keep_going: bool) -> Result<(), Failure> {
@@ -25,7 +25,7 @@ pub(super) fn run(commands: &Commands, keep_going: bool) -> Result<(), Failure> 
             let code = failure.print();
             return Err(Failure::Reported(first_code.unwrap_or(code)));
         }
-        if number == 1 && Utf16::of(&line).is_some() {
+        if number == 1 && (marked_utf16(&line).is_some() || has_alternating_zeros(&line)) {
             let message = "standard input is UTF-16: save the commands as UTF-8";
             return Err(Failure::Usage(message.to_owned()));
         }

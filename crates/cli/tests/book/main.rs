@@ -20,7 +20,7 @@
 //!   is not 0.
 //! - `...` matches any text within a line, and any lines if it is alone.
 //! - A number after `revision` or `sessionId` is a placeholder for the actual number, in later commands, too.
-//! - A port from 7000 to 7999 after a host is a placeholder for a free port of four digits. Other tests use ports from 10,000 on ([`raftmap::local_cluster`]).
+//! - A port from 7000 to 7999 after a host is a placeholder for a free port of four digits. Other tests use ports from 10,000 on ([`raftmap_node::local_cluster`]).
 //! - `cargo run --` runs the `raftmap` that was built for the tests, and `--example NAME` an [example](examples).
 //!
 //! `console,like` ignores numbers, hashes, and which server leads. `console,norun` is not run; it is counted in [`NORUN_BLOCKS`].

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use raftmap::local_cluster::{LocalCluster, LocalPlan};
+use raftmap_local_cluster::{LocalCluster, LocalPlan};
 
 use crate::support::{Ended, OneServer, SERVER, raftmap, run};
 

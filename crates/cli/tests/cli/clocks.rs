@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftmap::tls::certs::Authority;
-use raftmap::tls::identity::Role;
+use raftmap_node::tls::certs::Authority;
+use raftmap_node::tls::identity::Role;
 use rcgen::{CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SanType, date_time_ymd};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

@@ -81,7 +81,7 @@ fn timers_are_not_among_the_keys_and_work_after_an_import() {
     assert!(one.run("del --hex --prefix 00").text().starts_with("deleted 0 keys"));
 
     let line = |key: &[u8], value: Value| {
-        let (value, elements) = value.encode(1 << 20).unwrap();
+        let (value, elements) = value.encode().unwrap();
         let entry = json!({ "key_base64": BASE64.encode(key), "value_base64": BASE64.encode(&value) });
         let elements =
             elements.map(|all| json!({ "elements_base64": BASE64.encode(all.bytes()) }).to_string());

@@ -232,7 +232,7 @@ fn insecure_listen_opens_all_ports_and_names_no_address_to_clients() {
             .args(more);
         Running::start(command)
     };
-    let port = raftmap::local_cluster::free_loopback_addresses(1).unwrap()[0].port().to_string();
+    let port = raftmap_node::free_loopback_addresses(1).unwrap()[0].port().to_string();
     let mut dev = start(&["--port", &port, "--insecure-listen", "0.0.0.0"]);
     dev.wait_for("anyone who can connect");
     assert_eq!(dev.wait_for("Console: "), format!("http://127.0.0.1:{port}/console/"));

@@ -6,7 +6,7 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::Command;
 use std::thread;
 
-use raftmap::local_cluster::free_loopback_addresses;
+use raftmap_node::free_loopback_addresses;
 use raftmap_state::versioned::REVISION_GAP;
 use serde_json::{Value, json};
 

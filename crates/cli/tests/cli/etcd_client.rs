@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use connectrpc::Protocol;
 use connectrpc::client::{ClientConfig, Http2Connection, SharedHttp2Connection};
-use raftmap::local_cluster::free_loopback_addresses;
 use raftmap_etcd_stubs::etcdserverpb::request_op::Request;
 use raftmap_etcd_stubs::etcdserverpb::{
     CompactionRequest, DeleteRangeRequest, KvClient, LeaseClient, LeaseGrantRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest,
 };
+use raftmap_node::free_loopback_addresses;
 use tokio::runtime::Runtime;
 
 use crate::support::{OneServer, TEST_TIMEOUT};

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 
-use raftmap::local_cluster::free_loopback_addresses;
+use raftmap_node::free_loopback_addresses;
 use raftmap_state::versioned::REVISION_GAP;
 
 use crate::etcd_client::{EtcdClient, server_with_etcd_port};

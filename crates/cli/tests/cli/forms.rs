@@ -123,6 +123,12 @@ fn imports_give_the_same_entries_however_they_are_saved() {
             );
         }
     }
+    let unmarked: Vec<u8> = "tea\t12\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let cut = [b"\xff\xfe", &unmarked[..unmarked.len() - 1]].concat();
+    for (text, cause) in [(unmarked, "UTF-16 without a byte-order mark"), (cut, "invalid UTF-16")] {
+        let error = run_with(&mut one.command(["import", "-"]), &text).failure(1);
+        assert!(error.contains(cause), "{error}");
+    }
     let commands: Vec<u8> = "put a 1\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
     let error = run_with(&mut one.command(["shell"]), &commands).failure(2);
     assert!(error.contains("is UTF-16: save the commands as UTF-8"), "{error}");

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, UNIX_EPOCH};
 
-use raftmap::node;
+use raftmap_node::node;
 
 use crate::gate::Gate;
 use crate::process::Process;

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use raftmap::local_cluster::free_loopback_addresses;
+use raftmap_node::free_loopback_addresses;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::process::Process;
@@ -343,4 +343,12 @@ fn a_server_whose_log_is_not_read_works_and_stops() {
     let put = ["put", "k", "v", "--insecure", "--endpoints", &clients.to_string()];
     run(raftmap().args(put)).text();
     serving.stop_with(Signal::TERM);
+}
+
+/// The filter of the manual names the product, although the module is in the crate `raftmap_node`.
+#[test]
+fn a_log_filter_selects_a_module_of_the_server() {
+    let one = OneServer::start_with(&["--log", "info,raftmap::front=debug"]);
+    run(&mut one.command(["put", "logged-key", "1"])).text();
+    wait_until("the line of the request", || one.cluster.log_text(SERVER).contains("logged-key"));
 }

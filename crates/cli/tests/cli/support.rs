@@ -5,7 +5,7 @@ use std::io::{self, PipeReader, PipeWriter, Write};
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use raftmap::local_cluster::{LocalCluster, LocalPlan};
+use raftmap_local_cluster::{LocalCluster, LocalPlan};
 use raftmap_raft::NodeId;
 use rustix::fs::{OFlags, fcntl_getfl, fcntl_setfl};
 use tempfile::TempDir;

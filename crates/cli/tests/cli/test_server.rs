@@ -142,8 +142,8 @@ async fn the_error_says_why_there_is_no_server_and_how_to_get_one() {
     let cases = [
         (folder.path().join("missing"), ["No such file", "cargo install --locked --path"]),
         (
-            script("old", "echo \"unexpected argument '--for-test'\" >&2; exit 2"),
-            ["older than", "RAFTMAP_BIN"],
+            script("refusing", "echo \"unexpected argument '--for-test'\" >&2; exit 2"),
+            ["has exited", "unexpected argument"],
         ),
         (script("other", "echo hello"), ["\"hello\"", "RAFTMAP_BIN"]),
         (script("failing", &format!("TMPDIR=/missing exec {RAFTMAP} \"$@\"")), ["has exited", "set TMPDIR"]),

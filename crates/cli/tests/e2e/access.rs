@@ -4,9 +4,9 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::PathBuf;
 
-use raftmap::local_cluster::OPERATOR;
-use raftmap::users::Token;
 use raftmap_client::{Client, Code, Error, Expected, Map, Operation, SetupError, Swap, Tls};
+use raftmap_local_cluster::OPERATOR;
+use raftmap_node::users::Token;
 use serde_json::Value;
 
 use crate::support::{TEST_TIMEOUT, World, until};

@@ -12,8 +12,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftmap::local_cluster::CLIENT;
 use raftmap_client::Client;
+use raftmap_local_cluster::CLIENT;
 use raftmap_raft::NodeId;
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use raftmap::local_cluster::OPERATOR;
 use raftmap_client::{Client, Error};
+use raftmap_local_cluster::OPERATOR;
 use raftmap_raft::NodeId;
 
 use crate::support::load::{must_get, must_put};
@@ -200,7 +200,7 @@ async fn the_data_of_the_last_survivor_becomes_a_new_cluster() {
 #[tokio::test(flavor = "multi_thread")]
 async fn recover_names_the_server_with_the_most_complete_log() {
     let mut world = World::create(|plan| {
-        let five = raftmap::local_cluster::LocalPlan::new(&plan.program, &plan.folder, 5).unwrap();
+        let five = raftmap_local_cluster::LocalPlan::new(&plan.program, &plan.folder, 5).unwrap();
         plan.members = five.members;
     })
     .await;

@@ -4,8 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
-use raftmap::local_cluster::Network;
 use raftmap_client::{Code, Error};
+use raftmap_local_cluster::Network;
 use raftmap_proto::v1::member_status::State;
 use raftmap_raft::NodeId;
 use tokio_util::task::AbortOnDropHandle;

@@ -82,7 +82,7 @@ async fn an_added_server_keeps_its_data_if_the_initial_members_form_a_second_clu
     for id in &initial {
         let data = world.data_dir(*id);
         std::fs::remove_dir_all(&data).unwrap();
-        raftmap::node::init(&data, &world.plan().cluster, *id, first_list.clone()).unwrap();
+        raftmap_node::node::init(&data, &world.plan().cluster, *id, first_list.clone()).unwrap();
     }
     world.start_changed(&initial, |_, _| {}).await;
     must_put(&world.warm_client_among(&initial).await, "k", "of the empty cluster").await;

@@ -1,7 +1,7 @@
 //! Health checks on the client port, while servers lose their majority or shut down.
 
 use connectrpc::client::{ServerStream, SharedHttp2Connection};
-use raftmap::local_cluster::Network;
+use raftmap_local_cluster::Network;
 use raftmap_proto::health::health_check_response::ServingStatus;
 use raftmap_proto::health::{HealthCheckRequest, HealthCheckResponse, HealthClient};
 use raftmap_raft::NodeId;

@@ -5,9 +5,8 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use raftmap::local_cluster::free_loopback_addresses;
-use raftmap::survey;
 use raftmap_client::{Client, HttpConnection, Operation, Security};
+use raftmap_node::{free_loopback_addresses, survey};
 
 use crate::backups::{raftmap, run, temp_file};
 use crate::process::Process;

@@ -31,7 +31,7 @@ mod clocks;
 mod cold_values;
 mod crashes;
 mod damaged_values;
-#[path = "../../../raftmap/tests/front/dial.rs"]
+#[path = "../../../node/tests/front/dial.rs"]
 mod dial;
 mod disks;
 mod etcd;

@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use raftmap::local_cluster::{CLIENT, Network};
 use raftmap_client::{Client, Entry, Error};
+use raftmap_local_cluster::{CLIENT, Network};
 use raftmap_proto::v1::member_status::State;
 use raftmap_raft::NodeId;
 use tokio::task::JoinHandle;

@@ -3,8 +3,8 @@
 use std::fs;
 use std::net::SocketAddr;
 
-use raftmap::users::Token;
 use raftmap_client::{Client, Security};
+use raftmap_node::users::Token;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

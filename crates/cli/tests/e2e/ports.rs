@@ -7,9 +7,9 @@ use std::process::Command;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::tls::certs::{Authority, LIFETIME};
-use raftmap::tls::config::{ALPN_H2, ALPN_HTTP1, TlsFiles, provider};
-use raftmap::tls::identity::{ClusterName, Role};
+use raftmap_node::tls::certs::{Authority, LIFETIME};
+use raftmap_node::tls::config::{ALPN_H2, ALPN_HTTP1, TlsFiles, provider};
+use raftmap_node::tls::identity::{ClusterName, Role};
 use raftmap_raft::NodeId;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
@@ -78,7 +78,7 @@ async fn a_server_of_another_cluster_is_rejected_and_both_sides_know_why() {
         let other_cluster: ClusterName = "elsewhere".parse().unwrap();
         let data = world.data_dir(id);
         fs::remove_dir_all(&data).unwrap();
-        raftmap::node::init(&data, &other_cluster, id, world.plan().founding_members()).unwrap();
+        raftmap_node::node::init(&data, &other_cluster, id, world.plan().founding_members()).unwrap();
         let foreign = shared_authority(&world, &other_cluster, id);
         world.start_changed(&[id], |_, command| add_tls_arguments(command, &foreign)).await;
         let others = world.others(&[id]);

@@ -3,7 +3,7 @@
 use std::process::Command;
 use std::{env, fs};
 
-use raftmap::local_cluster::LocalPlan;
+use raftmap_local_cluster::LocalPlan;
 use raftmap_raft::NodeId;
 
 use crate::support::load::must_put;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-use raftmap::users::Token;
+use raftmap_node::users::Token;
 use raftmap_raft::NodeId;
 use redis::{RedisError, RedisResult, TlsCertificates};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};

@@ -3,7 +3,7 @@
 use std::fs;
 use std::process::Command;
 
-use raftmap::users::Token;
+use raftmap_node::users::Token;
 use raftmap_raft::NodeId;
 use tokio::task::block_in_place;
 

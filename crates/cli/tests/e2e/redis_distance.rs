@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::scope;
 use std::time::{Duration, Instant};
 
-use raftmap::local_cluster::Network;
+use raftmap_local_cluster::Network;
 use raftmap_raft::NodeId;
 use tokio::task::block_in_place;
 

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::time::{Duration, Instant};
 
-use raftmap::users::Token;
 use raftmap_client::Operation;
+use raftmap_node::users::Token;
 use redis::Connection;
 use tokio::task::block_in_place;
 

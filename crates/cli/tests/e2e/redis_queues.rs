@@ -7,7 +7,7 @@ use std::net::Shutdown;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use raftmap::users::Token;
+use raftmap_node::users::Token;
 use redis::{Connection, Value};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

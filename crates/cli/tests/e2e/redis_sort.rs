@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use raftmap::users::Token;
+use raftmap_node::users::Token;
 use tokio::task::block_in_place;
 
 use crate::redis::{ARGUMENTS, Redis};

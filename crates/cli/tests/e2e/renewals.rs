@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use raftmap::local_cluster::CLIENT;
-use raftmap::tls::certs::Authority;
-use raftmap::tls::identity::Role;
 use raftmap_client::{Client, Tls};
+use raftmap_local_cluster::CLIENT;
+use raftmap_node::tls::certs::Authority;
+use raftmap_node::tls::identity::Role;
 use raftmap_raft::NodeId;
 
 use crate::support::{Load, TEST_TIMEOUT, World, until};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use raftmap::local_cluster::{CLIENT, Network};
 use raftmap_client::Client;
+use raftmap_local_cluster::{CLIENT, Network};
 
 use crate::support::load::must_put;
 use crate::support::{TEST_TIMEOUT, World};

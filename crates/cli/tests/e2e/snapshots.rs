@@ -3,8 +3,8 @@
 use std::fs;
 use std::path::Path;
 
-use raftmap::local_cluster::bytes_below;
 use raftmap_client::Client;
+use raftmap_local_cluster::bytes_below;
 use raftmap_raft::NodeId;
 
 use crate::support::load::{must_get, must_put};

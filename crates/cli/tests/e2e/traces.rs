@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 
 use connectrpc::client::{CallOptions, SharedHttp2Connection};
-use raftmap::local_cluster::free_loopback_addresses;
+use raftmap_node::free_loopback_addresses;
 use raftmap_proto::v1;
 use raftmap_raft::NodeId;
 use serde_json::Value;

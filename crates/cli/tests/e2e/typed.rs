@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use futures::future::join_all;
-use raftmap::local_cluster::CLIENT;
 use raftmap_client::typed::Transaction;
 use raftmap_client::{Client, Code, Map, MapError};
+use raftmap_local_cluster::CLIENT;
 use tokio::sync::Mutex;
 
 use crate::support::{TEST_TIMEOUT, World, until};

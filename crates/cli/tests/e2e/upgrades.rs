@@ -1,18 +1,19 @@
-//! A cluster of a released version is upgraded to this version, one server at a time. `.ci/upgrade` provides the
+//! A cluster of a released version is upgraded to this version, one server at a time. `.ci/run upgrades` provides the
 //! released program.
 
 use std::env;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::{Arc, Mutex};
+use std::thread;
 
 use futures::TryStreamExt;
 use raftmap_client::typed::Transaction;
-use raftmap_client::{Map, MapError, MemberStatus};
+use raftmap_client::{Map, MemberStatus};
 use raftmap_raft::NodeId;
-use raftmap_state::{LEVEL, LEVEL_OF_ELEMENTS, LEVEL_OF_MAP_TXNS, LEVEL_OF_RANGE_TXNS};
+use raftmap_state::{LEVEL, LEVEL_MIN};
 
-use crate::redis::{ARGUMENTS, Redis};
-use crate::redis_databases::{ask, connect};
+use crate::support::load::must_get;
 use crate::support::{Load, World, until};
 
 const NEW_BINARY: &str = env!("CARGO_BIN_EXE_raftmap");
@@ -24,7 +25,7 @@ const TOO_NEW: &str = "newer version";
 
 /// The path of the released program.
 pub(crate) fn old_binary() -> PathBuf {
-    env::var_os("RAFTMAP_OLD_BINARY").expect(".ci/upgrade sets it").into()
+    env::var_os("RAFTMAP_OLD_BINARY").expect(".ci/run upgrades sets it").into()
 }
 
 /// Replaces the program of a command by this version, and keeps the arguments.
@@ -81,7 +82,7 @@ impl World {
 /// The upgrade runs under load, without a failed call. A downgrade is possible until the feature level rises, which
 /// happens when the last server is upgraded, or always if both versions have the same level.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a released program: .ci/upgrade"]
+#[ignore = "needs a released program: .ci/run upgrades"]
 async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
     let mut world = World::create_for_failover(3, |plan| plan.program = old_binary()).await;
     world.start_all().await.unwrap();
@@ -121,11 +122,8 @@ async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
     world.assert_level_not_raised(&marks);
 
     let marks = [first, second].map(|id| world.log_mark(id));
-    // A client does not take the first identity of its cluster for another cluster.
-    let client = world.client().await.unwrap();
     world.restart_new(last).await;
     world.wait_for_level(&[first, second, last], new_level).await;
-    until("the identity", async || client.cluster_identity().await.unwrap()).await;
     load.more(200).await;
     if old_level < new_level {
         for (id, mark) in [first, second].into_iter().zip(marks) {
@@ -152,100 +150,79 @@ async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
     println!("server {leader} of the newer program led server {last} of the older one");
 }
 
+/// The new version refuses the old one, so writes pause while neither has a majority.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a released program: .ci/upgrade"]
-async fn an_import_from_redis_copies_what_released_servers_can_store() {
-    let source = World::start_with(&ARGUMENTS).await;
-    let address = Redis::address_of(&source, source.leader().await.unwrap()).unwrap();
-    let fields = |count, value: &str| (0..count).map(|nth| format!(" f{nth} {value}")).collect::<String>();
-    let hashes =
-        [format!("HSET h{}", fields(129, "v")), format!("HSET large{}", fields(3, &"v".repeat(400_000)))];
-    let mut redis = connect(&address, 0);
-    for line in [&hashes[0], &hashes[1], "SET a 0", "SADD s m", "ZADD z 1 m", "SELECT 1", "SET b 1"] {
-        ask::<redis::Value>(&mut redis, line);
-    }
-
-    let mut target = World::create_for_failover(3, |plan| plan.program = old_binary()).await;
-    target.start_all().await.unwrap();
-    let level = target.level_of_program().await;
-    let run = |world: &World, arguments: &[&str]| {
-        let mut command = Command::new(NEW_BINARY);
-        command.env("RAFTMAP_ENDPOINTS", world.endpoints().join(",")).env("RAFTMAP_CERTS", world.certs_dir());
-        let output = command.args(arguments).output().unwrap();
-        (output.status.code(), output.stdout, String::from_utf8(output.stderr).unwrap())
+#[ignore = "needs a released program: .ci/run upgrades"]
+async fn a_mistaken_rolling_upgrade_from_a_version_that_is_too_old_loses_nothing() {
+    let program = PathBuf::from(env::var_os("RAFTMAP_TOO_OLD_BINARY").expect(".ci/run sets it"));
+    let mut world = World::create_for_failover(3, |plan| plan.program.clone_from(&program)).await;
+    world.start_all().await.unwrap();
+    // Today's client refuses such servers, so their own command writes.
+    let (endpoints, certs) = (world.endpoints().join(","), world.certs_dir());
+    let acknowledged = Arc::new(Mutex::new(Vec::new()));
+    let keys = Arc::downgrade(&acknowledged);
+    let writer = thread::spawn(move || {
+        for (nth, keys) in std::iter::from_fn(|| keys.upgrade()).enumerate() {
+            let (key, mut put) = (format!("key-{nth}"), Command::new(&program));
+            put.env("RAFTMAP_ENDPOINTS", &endpoints).env("RAFTMAP_CERTS", &certs);
+            if put.args(["put", &key, &key, "--timeout-ms", "2000"]).output().unwrap().status.success() {
+                keys.lock().unwrap().push(key);
+            }
+        }
+    });
+    let more_writes = async || {
+        let count = || acknowledged.lock().unwrap().len();
+        let before = count();
+        until("more writes", async || (count() >= before + 10).then_some(())).await;
     };
-    let (code, out, err) = run(&target, &["import", "--json", "--from-redis", &address]);
-    let left_out = if level < u32::from(LEVEL_OF_ELEMENTS) { 4 } else { 0 };
-    let reasons = err.matches("upgrade all servers of the cluster first), such as").count();
-    assert_eq!((code, reasons), (Some(if left_out == 0 { 0 } else { 7 }), left_out), "{err}");
-    let counts: serde_json::Value = serde_json::from_slice(&out).unwrap();
-    if left_out == 0 {
-        return assert_eq!(
-            ["keys", "written", "left_out"].map(|name| counts[name].as_u64()),
-            [6, 6, 0].map(Some)
-        );
-    }
-    assert_eq!(
-        ["lines", "keys", "written", "left_out"].map(|name| counts[name].as_u64()),
-        [2, 2, 2, 4].map(Some)
-    );
 
-    let file = source.path("map.jsonl").display().to_string();
-    assert_eq!(run(&source, &["export", "--out", &file]).0, Some(0));
-    for arguments in [&["import", &file][..], &["import", "--from-redis", &address, "--map", "named"]] {
-        let (code, _, err) = run(&target, arguments);
-        assert!(code == Some(1) && err.contains("Upgrade all its servers"), "{arguments:?}: {err}");
+    let [first, second, last]: [NodeId; 3] = world.ids().try_into().unwrap();
+    more_writes().await;
+    let mark = world.log_mark(first);
+    world.restart_new(first).await;
+    world.wait_for_log(first, mark, "stop all servers, and start the new version on each").await;
+    more_writes().await;
+    world.restart_new(second).await;
+    world.wait_for_level(&[first, second], LEVEL_MIN.into()).await;
+    more_writes().await;
+    world.restart_new(last).await;
+    more_writes().await;
+
+    let keys = acknowledged.lock().unwrap().clone();
+    drop(acknowledged);
+    writer.join().unwrap();
+    world.agree(&[first, second, last]).await;
+    let client = world.client().await.unwrap();
+    for key in keys {
+        assert_eq!(must_get(&client, &key).await, Some(key));
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a released program: .ci/upgrade"]
-async fn typed_maps_work_at_released_servers_and_transactions_once_all_are_upgraded() {
+#[ignore = "needs a released program: .ci/run upgrades"]
+async fn typed_maps_and_transactions_work_at_each_step_of_an_upgrade() {
     let mut world = World::create_for_failover(3, |plan| plan.program = old_binary()).await;
     world.start_all().await.unwrap();
     let ids = world.ids();
     let clients = [world.warm_client_among(&ids).await, world.warm_client_among(&ids).await];
-    // The first releases have only the default map.
-    let counts = clients.each_ref().map(|client| client.typed::<String, u32>(""));
+    let counts = clients.each_ref().map(|client| client.typed::<String, u32>("counts"));
     let count = async |counts: &Map<String, u32>| {
         for _ in 0..20 {
             counts.update("n/busy", |count| count.unwrap_or(0) + 1).await.unwrap();
         }
     };
-    let transact = async || -> Result<(), MapError> {
-        clients[0].transaction(async |tx| tx.insert(&counts[0], "last", &1)).await
-    };
     let count_keys = async |tx: Transaction| {
         let keys = tx.scan(&counts[0]).prefix("n/").keys().try_collect::<Vec<_>>().await?;
         tx.insert(&counts[0], "keys", &u32::try_from(keys.len()).unwrap())
     };
-    let old_level = world.level_of_program().await;
-    world.wait_for_level(&ids, old_level).await;
     assert!(counts[0].try_insert("n/first", &1).await.unwrap());
     for (round, id) in (1..).zip(ids.clone()) {
         futures::future::join_all(counts.iter().cycle().take(4).map(count)).await;
         let entries: Vec<_> = counts[0].scan().prefix("n/").reverse().iter().try_collect().await.unwrap();
         assert_eq!(entries, [("n/first".to_owned(), 1), ("n/busy".to_owned(), round * 80)]);
-        assert_eq!(counts[0].scan().prefix("n/").count().await.unwrap(), 2);
-        if old_level < LEVEL_OF_MAP_TXNS.into() {
-            let refused = transact().await.unwrap_err();
-            assert!(
-                !refused.maybe_applied() && refused.to_string().contains("upgrade all servers"),
-                "{refused}"
-            );
-        } else {
-            transact().await.unwrap();
-        }
-        if old_level < LEVEL_OF_RANGE_TXNS.into() {
-            let refused = clients[0].transaction(count_keys).await.unwrap_err();
-            assert!(refused.to_string().contains("ranges in transactions need newer servers"), "{refused}");
-            assert_eq!(counts[0].get("keys").await.unwrap(), None);
-        } else {
-            clients[0].transaction(count_keys).await.unwrap();
-        }
+        clients[0].transaction(count_keys).await.unwrap();
+        assert_eq!(counts[0].remove("keys").await.unwrap(), Some(2));
         world.restart_new(id).await;
     }
-    world.wait_for_level(&ids, LEVEL.into()).await;
-    transact().await.unwrap();
     clients[0].transaction(count_keys).await.unwrap();
 }

@@ -9,14 +9,14 @@ use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::thread::{self, JoinHandle};
 use std::{env, fs};
 
-use raftmap::local_cluster::free_loopback_addresses;
+use raftmap_node::free_loopback_addresses;
 use raftmap_state::LEVEL;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::process::{Process, until};
-use crate::support::{Gateway, POLL, decode, encode, number, sha256, take_turn};
+use crate::support::{Gateway, POLL, decode, encode, number, reserve_fixed_ports, sha256};
 use crate::{CURRENT, RELEASES, command};
 
 const PASSWORD: &str = "example";
@@ -81,7 +81,7 @@ impl Gateway {
 #[test]
 #[ignore = "needs xz"]
 fn data_directories_keep_history_leases_users_and_members() {
-    let _turn = take_turn();
+    let _ports_lock = reserve_fixed_ports();
     for release in RELEASES.into_iter().filter(|release| !release.is_before("ff44b4e4")) {
         let addresses = |ports: [u16; 3]| ports.map(|port| SocketAddr::from(([127, 0, 0, 1], port)));
         let (clients, peers) = (addresses([21379, 22379, 23379]), addresses([21380, 22380, 23380]));
@@ -91,9 +91,14 @@ fn data_directories_keep_history_leases_users_and_members() {
             // As the manual says for directories that were moved.
             fs::remove_file(folder.join(format!("member-{nth}/member/raftmap.origin"))).unwrap();
         }
-        let _servers = [0, 1, 2].map(|index| cluster.spawn(index, &CURRENT));
         let printed = fs::read_to_string(folder.join("as-etcd.txt")).unwrap();
-        for member in clients.map(Gateway::when_ready) {
+        // The last member is absent until the others have been checked.
+        let mut servers = Vec::from([0, 1].map(|index| cluster.spawn(index, &CURRENT)));
+        for (index, client) in clients.into_iter().enumerate() {
+            if index == servers.len() {
+                servers.push(cluster.spawn(index, &CURRENT));
+            }
+            let member = Gateway::when_ready(client);
             let (app, root) = (member.log_in("app"), member.log_in("root"));
             check_sample(&app, &root, &printed.lines().collect::<Vec<_>>());
             root.wait_for_current_level();
@@ -200,9 +205,9 @@ fn move_leader(members: &[Gateway; 3], to: usize) {
 
 /// Each version leads the other, and takes its writes and changes of members. All calls use a token of the release.
 #[test]
-#[ignore = "needs a released program: .ci/upgrade"]
+#[ignore = "needs a released program: .ci/run upgrades"]
 fn three_members_are_upgraded_one_at_a_time_under_load() {
-    let old = env::var("RAFTMAP_OLD_BINARY").expect(".ci/upgrade sets it");
+    let old = env::var("RAFTMAP_OLD_BINARY").expect(".ci/run upgrades sets it");
     let [c1, c2, c3, p1, p2, p3, learner] = free_loopback_addresses(7).unwrap().try_into().unwrap();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let cluster = Cluster { folder, clients: [c1, c2, c3], peers: [p1, p2, p3] };

@@ -6,14 +6,14 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Stdio;
 
-use raftmap::local_cluster::free_loopback_addresses;
+use raftmap_node::free_loopback_addresses;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::net::TcpSocket;
 
 use crate::contents::History;
 use crate::process::Process;
-use crate::support::{reserve, take_turn};
+use crate::support::{reserve, reserve_fixed_ports};
 use crate::{RELEASES, Release, contents, raftmap, run};
 
 /// The release's data: the data directories of servers 1, 3 and 4, their certificates, a backup, and an export.
@@ -25,24 +25,30 @@ pub(crate) struct Sample {
     ports: Vec<SocketAddr>,
     /// Dropped after the servers.
     _reserved: Vec<TcpSocket>,
-    _turn: File,
+    _ports_lock: File,
 }
 
 impl Sample {
     fn unpack(release: Release) -> Self {
-        let (folder, _turn) = (release.unpack(), take_turn());
-        Self { release, servers: Vec::new(), folder, ports: Vec::new(), _reserved: Vec::new(), _turn }
+        let (folder, _ports_lock) = (release.unpack(), reserve_fixed_ports());
+        Self { release, servers: Vec::new(), folder, ports: Vec::new(), _reserved: Vec::new(), _ports_lock }
     }
 
     /// Starts the three servers, and checks their exported maps.
     pub(crate) fn start(release: Release) -> Self {
         let mut sample = Self::unpack(release);
-        sample._reserved = reserve(&[41700, 41701, 43700, 43701, 44700, 44701]);
-        for id in [1, 3, 4] {
-            sample.serve(&["--data", &format!("data-{id}"), "--certs", "certs"]);
-        }
-        sample.check(ENDPOINTS, "certs");
+        sample.start_members(&[1, 3, 4]);
         sample
+    }
+
+    fn start_members(&mut self, ids: &[u64]) {
+        if self._reserved.is_empty() {
+            self._reserved = reserve(&[41700, 41701, 43700, 43701, 44700, 44701]);
+        }
+        for id in ids {
+            self.serve(&["--data", &format!("data-{id}"), "--certs", "certs"]);
+        }
+        self.check(ENDPOINTS, "certs");
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -122,6 +128,31 @@ fn data_directories_open_completely_and_take_writes() {
         sample.check_other_maps(History::Kept);
         let options = ["--endpoints", ENDPOINTS, "--certs", "certs", "--as", "app", "--timeout-ms", "60000"];
         run(raftmap(sample.path()).args(["put", "upgraded", "yes"]).args(options));
+    }
+}
+
+/// The two others raise the feature level, so that every kind of write works.
+#[test]
+#[ignore = "needs xz"]
+fn data_directories_open_with_one_member_absent() {
+    for release in RELEASES {
+        let mut sample = Sample::unpack(release);
+        for id in [1, 3, 4] {
+            // Copies would wait for all voters. The manual removes this file from directories that were moved.
+            let origin = sample.path().join(format!("data-{id}/origin"));
+            assert_eq!(fs::remove_file(origin).is_ok(), !release.is_before("7c38de3c"), "{release:?}");
+        }
+        sample.start_members(&[3, 4]);
+        sample.check_other_maps(History::Kept);
+        let folder = sample.path().to_owned();
+        let at = |endpoints: &str, command: &[&str]| {
+            let options =
+                ["--endpoints", endpoints, "--certs", "certs", "--as", "app", "--timeout-ms", "60000"];
+            run(raftmap(&folder).args(command).args(options))
+        };
+        at(ENDPOINTS, &["put", "upgraded", "yes", "--map", "named"]);
+        sample.start_members(&[1]);
+        assert_eq!(at("127.0.0.1:41700", &["get", "upgraded", "--map", "named"]).trim_end(), "yes");
     }
 }
 

@@ -17,7 +17,7 @@ use std::process::{Command, Stdio};
 use std::sync::LazyLock;
 
 use protox::prost_reflect::{DescriptorPool, FieldDescriptor, MessageDescriptor};
-use raftmap::observe::metrics::{METRICS, MORE_METRICS};
+use raftmap_node::observe::metrics::METRICS;
 use tempfile::TempDir;
 
 /// A folder of `tests/releases/`, named by its commit.
@@ -116,8 +116,7 @@ fn every_flag_is_still_there() {
 
 #[test]
 fn every_metric_is_still_there() {
-    let names: BTreeSet<String> =
-        METRICS.iter().chain(MORE_METRICS).map(|metric| metric.name.to_owned()).collect();
+    let names: BTreeSet<String> = METRICS.iter().map(|metric| metric.name.to_owned()).collect();
     assert_eq!(&LATEST.lines("metrics.txt") - &names, BTreeSet::new());
 }
 

@@ -15,7 +15,7 @@ use crate::process::{TEST_TIMEOUT, until};
 pub(crate) const POLL: Duration = Duration::from_millis(10);
 
 /// The samples have fixed addresses, so only one runs at a time: that of the test with this lock.
-pub(crate) fn take_turn() -> File {
+pub(crate) fn reserve_fixed_ports() -> File {
     let file = File::create(concat!(env!("CARGO_TARGET_TMPDIR"), "/releases.lock")).unwrap();
     file.lock().unwrap();
     file

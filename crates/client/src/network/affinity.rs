@@ -1,8 +1,11 @@
 //! Which servers belong to the client's cluster. Pure: no clock, no sockets. All three clients are tested with the cases
 //! in `crates/client/tests/affinity.json`.
 //!
-//! The first given endpoint that knows its cluster decides, for the life of the client. An empty cluster at the same
-//! addresses looks like one that has replaced it on purpose, and following it would repeat payments and fencing tokens.
+//! A client never changes its cluster: the first given endpoint that knows its cluster decides. An empty cluster at the
+//! same addresses looks like a deliberate replacement, but following it would repeat payments and fencing tokens.
+//!
+//! For example, a client is given `a` and `b`. Server `a` has no state yet, so it decides nothing. Server `b` reports the
+//! identity 1. From now on, a server that reports 1 is *own*, one that reports 2 is *foreign*, and `a` is *unsure*.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +25,8 @@ pub(super) struct Sighting {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Own,
-    /// It does not know yet. It gets requests, since it checks them itself, but the client learns nothing from it.
+    /// The server does not know its cluster yet. It gets requests, since it checks them itself, but the client ignores
+    /// its list of members.
     Unsure,
     Foreign,
 }
@@ -63,7 +67,7 @@ impl Affinity {
         if is_own { Verdict::Own } else { Verdict::Foreign }
     }
 
-    /// Judges a server, and learns from one of the client's cluster.
+    /// Judges a server. If it belongs to the client's cluster, the client remembers its mark and its members.
     pub(super) fn judge(&mut self, seen: &Sighting) -> Verdict {
         let verdict = self.verdict(seen);
         if verdict == Verdict::Own {

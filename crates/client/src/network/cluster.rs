@@ -19,11 +19,8 @@ use super::runtime::TaskRuntime;
 use crate::retry::{Failed, Next};
 use crate::security::Secured;
 
-/// How many scans a client can have open at once at servers before version 0.4. The unread data of each can fill one
-/// stream's flow-control window, and all of them together must leave room in the connection's window.
-pub const SCANS_MAX: usize = 8;
-
-/// How many counts, and scans that have no page yet, a client has at once. A server has few snapshots for all clients.
+/// How many counts and scans can wait for their first result at once. Each needs one of the few snapshots that a server
+/// shares among all its clients.
 const OPENINGS_MAX: usize = 16;
 
 /// The maximum number of reads in flight. Further ones wait before their first attempt, so that the wait does not count
@@ -50,7 +47,7 @@ const SERVERS_MAX: usize = 64;
 pub(crate) enum Target {
     /// The leader if it is known. Any other server forwards the request to it.
     Leader,
-    /// Any server, in turn.
+    /// Any server, by round robin.
     Any,
 }
 
@@ -72,7 +69,7 @@ pub(crate) struct Cluster {
     servers: Mutex<Servers>,
     /// Permits for [`READS_MAX`] reads.
     reads: Semaphore,
-    scans: Arc<Semaphore>,
+    /// Permits for [`OPENINGS_MAX`] counts and scans.
     pub(crate) openings: Semaphore,
     /// Triggers a refresh.
     refresh_requested: Arc<Notify>,
@@ -111,7 +108,6 @@ impl Cluster {
             home,
             servers: Mutex::new(servers),
             reads: Semaphore::new(READS_MAX),
-            scans: Arc::new(Semaphore::new(SCANS_MAX)),
             openings: Semaphore::new(OPENINGS_MAX),
             refresh_requested,
             runtime,
@@ -186,11 +182,6 @@ impl Cluster {
     /// The permits for reads.
     pub(crate) fn reads(&self) -> &Semaphore {
         &self.reads
-    }
-
-    /// The permits for [`SCANS_MAX`] scans.
-    pub(crate) fn scans(&self) -> Arc<Semaphore> {
-        Arc::clone(&self.scans)
     }
 
     /// Updates the leader and deprioritizes the server after a failed attempt at `link`.
@@ -426,15 +417,15 @@ impl Servers {
         }
     }
 
-    /// The next server in turn that has not failed recently, preferably a member.
+    /// The next server by round robin that has not failed recently, preferably a member.
     fn next(&mut self) -> Arc<Link> {
         self.next_index = self.next_index.wrapping_add(1);
         let (preferred, others) = self.links.split_at(self.preferred);
-        let in_turn = |links: &[Arc<Link>]| {
+        let next_of = |links: &[Arc<Link>]| {
             let (before, from) = links.split_at(self.next_index % links.len().max(1));
             from.iter().chain(before).find(|link| !link.is_deprioritized()).cloned()
         };
-        let next = in_turn(preferred).or_else(|| in_turn(others));
+        let next = next_of(preferred).or_else(|| next_of(others));
         next.unwrap_or_else(|| Arc::clone(&self.links[self.next_index % self.links.len()]))
     }
 }

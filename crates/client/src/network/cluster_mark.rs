@@ -1,8 +1,11 @@
 //! How a server says which cluster it belongs to (`docs/api.md`, "Cluster identity").
 //!
-//! Names and addresses repeat, so the identity is a random number, which restores omit. The identity travels in an HTTP
-//! header, because a new field would break released Rust programs. Clients check each connection, because older servers
-//! ignore the header. Servers check each request, because a proxy can change the cluster behind an open connection.
+//! Two clusters never have the same identity. Names and addresses repeat, so the identity is a random number, and a
+//! restored cluster gets a new one. It travels in an HTTP header, so that a server can check any call without decoding it.
+//!
+//! For example, a client learns the identity 7 from its first server, and sends it with every request. The client checks
+//! each new connection, and drops one whose server reports 9. Servers check each request as well, because a proxy can lead
+//! an open connection to the cluster 9.
 
 use bytes::Bytes;
 use hyper::HeaderMap;
@@ -15,7 +18,7 @@ use crate::error::CLUSTER_HEADER;
 pub enum ReportedIdentity {
     /// The cluster has this one.
     Known(u128),
-    /// The cluster's feature level is too low for one.
+    /// The cluster has none, because its feature level is too low. `raftmap status` still shows such a cluster.
     Absent,
     /// The server cannot tell yet.
     #[default]
@@ -44,7 +47,7 @@ impl ReportedIdentity {
     }
 }
 
-/// All that a cluster can be recognized by.
+/// What a cluster is recognized by.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterMark {
     /// Its random identity.
@@ -63,7 +66,7 @@ impl ClusterMark {
         self.identity != ReportedIdentity::Unknown
     }
 
-    /// Whether these are certainly two clusters, if both marks are current.
+    /// Whether these marks certainly belong to two clusters. Both must be current, since an upgrade adds an identity.
     pub fn contradicts(&self, other: &Self) -> bool {
         self.is_certain()
             && other.is_certain()

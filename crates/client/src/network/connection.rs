@@ -21,6 +21,7 @@ use super::grpc::Grpc;
 use super::home::Home;
 use super::runtime::TaskRuntime;
 use super::status::failed_call;
+use super::version::is_for_any_version;
 use crate::retry::{Failed, Next};
 use crate::security::Secured;
 
@@ -53,7 +54,7 @@ pub(super) struct Connection {
     /// Ends the shared stream, because its credentials are outdated.
     renewed: Notify,
     pub(super) home: Arc<Home>,
-    /// Held during the check of a new connection. Has the last failure, which all callers that waited for it get.
+    /// Locked during the check of a new connection. If that fails, all callers that waited for it get the failure here.
     verifying: Mutex<Option<(Instant, Failed)>>,
     /// Whether the address led to another cluster at the last check.
     is_foreign: AtomicBool,
@@ -149,8 +150,23 @@ impl Connection {
         change(&mut self.reachability.write().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// Returns a connection to a server of the client's cluster.
+    /// Returns a connection to a server of the client's cluster. Fails if that server is too old.
     pub(super) async fn channel(&self) -> Result<Arc<Channel>, Failed> {
+        let channel = self.channel_of_any_version().await?;
+        channel.version.check()?;
+        Ok(channel)
+    }
+
+    /// Like [`Self::channel`], but accepts an old server if the method `path` is needed for its upgrade.
+    pub(super) async fn channel_for(&self, path: &'static str) -> Result<Arc<Channel>, Failed> {
+        let channel = self.channel_of_any_version().await?;
+        if !is_for_any_version(path) {
+            channel.version.check()?;
+        }
+        Ok(channel)
+    }
+
+    pub(super) async fn channel_of_any_version(&self) -> Result<Arc<Channel>, Failed> {
         let channel = self.unverified_channel().await?;
         if !channel.is_verified.load(Ordering::Acquire) {
             // Boxed, so that the future of each call stays small.
@@ -180,7 +196,7 @@ impl Connection {
         Err(failed)
     }
 
-    /// Asks for the members, and so finds out whether `channel` leads to the client's cluster.
+    /// Asks for the members, and so learns the cluster and the version of the server behind `channel`.
     pub(super) async fn greet(
         &self,
         channel: &Channel,
@@ -198,6 +214,7 @@ impl Connection {
             mark: ClusterMark { identity, name: members.cluster_id.clone() },
             members: addresses.map(|address| address.as_str().to_owned()).collect(),
         };
+        channel.version.record(self.server(), &members);
         let verdict = self.home.judge(&seen);
         let is_foreign = verdict == Verdict::Foreign;
         channel.is_verified.store(!is_foreign, Ordering::Release);
@@ -263,6 +280,7 @@ impl Connection {
         }
         let channel = Arc::new(self.dial().await.map_err(|error| self.not_connected(&error))?);
         Box::pin(self.verify(&channel)).await?;
+        channel.version.check()?;
         extra.push(Arc::downgrade(&channel));
         Ok(LongCalls::on(channel).expect("a new connection has free permits"))
     }

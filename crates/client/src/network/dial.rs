@@ -22,9 +22,9 @@ use super::endpoint::Endpoint;
 use super::grpc::{Grpc, Socket};
 use super::login::with_login;
 use super::tcp::connect_to_host;
+use super::version::VersionCheck;
 use crate::error::{CLUSTER_HEADER, with_causes};
 use crate::lookup::{Lookup, why_unresolved};
-use crate::retry::Failed;
 use crate::security::{Credentials, Secured};
 
 /// For the DNS lookup, TCP, TLS and HTTP/2 together.
@@ -89,8 +89,7 @@ pub(crate) struct Channel {
     pub(super) has_succeeded: AtomicBool,
     /// Whether the server has passed the check of its cluster. Until then, it is only asked for the members.
     pub(super) is_verified: AtomicBool,
-    /// The refusal of `Ranges/Read`, if the server is too old for it.
-    pub(super) lacks_reads: OnceLock<Failed>,
+    pub(super) version: VersionCheck,
     pub(super) credentials: Option<Arc<Credentials>>,
     /// For the shared stream.
     pub(super) map: MapClient<Transport>,
@@ -127,6 +126,7 @@ pub(super) async fn dial(
     let headers = credentials.as_ref().map(|it| it.headers.clone()).unwrap_or_default();
     let config = ClientConfig::new(endpoint.uri(secured.is_some()))
         .with_protocol(Protocol::Grpc)
+        .with_compression(connectrpc::CompressionRegistry::new())
         .with_default_headers(headers)
         .with_default_max_message_size(MESSAGE_BYTES_MAX);
     let sender = transport.clone();
@@ -134,7 +134,7 @@ pub(super) async fn dial(
         long_permits: Arc::new(Semaphore::new(LONG_CALLS_MAX)),
         has_succeeded: AtomicBool::new(false),
         is_verified: AtomicBool::new(false),
-        lacks_reads: OnceLock::new(),
+        version: VersionCheck::default(),
         credentials,
         map: MapClient::new(transport.clone(), config.clone()),
         grpc: Grpc::new(move |request| sender.send(request), config),

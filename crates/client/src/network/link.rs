@@ -118,7 +118,10 @@ impl Link {
 
     /// Asks for the members of the client's cluster. Also returns whether the server is sure to belong to it.
     pub(crate) async fn members(&self, until: Instant) -> Result<(MembersResponse, bool), Failed> {
-        match self.call(until, async |channel, options| self.connection.greet(channel, options).await).await?
+        let path = v1::CLUSTER_MEMBERS_SPEC.procedure;
+        match self
+            .call(path, until, async |channel, options| self.connection.greet(channel, options).await)
+            .await?
         {
             Greeting { verdict: Verdict::Foreign, .. } => Err(Failed::other_cluster(self.server())),
             Greeting { members, verdict, .. } => Ok((members, verdict == Verdict::Own)),
@@ -152,7 +155,7 @@ impl Link {
 
     /// Connects, unless the server is connected.
     pub(super) async fn connect(&self) -> Result<(), Failed> {
-        self.connection.channel().await.map(drop)
+        self.connection.channel_of_any_version().await.map(drop)
     }
 
     /// Sets whether another server has replaced this one as the leader.
@@ -233,18 +236,19 @@ impl Link {
         request: Bytes,
         until: Instant,
     ) -> BoxFuture<'_, Result<Bytes, Failed>> {
-        Box::pin(self.call(until, async move |channel, options| {
+        Box::pin(self.call(path, until, async move |channel, options| {
             Ok(channel.grpc.unary(path, request, options).await?.1)
         }))
     }
 
-    /// Makes a separate call, which ends at `until`.
+    /// Makes a separate call of the method `path`, which ends at `until`.
     async fn call<T>(
         &self,
+        path: &'static str,
         until: Instant,
         call: impl AsyncFnOnce(&Channel, CallOptions) -> Result<T, ConnectError>,
     ) -> Result<T, Failed> {
-        self.call_on(self.connection.channel(), until, Duration::ZERO, call).await
+        self.call_on(self.connection.channel_for(path), until, Duration::ZERO, call).await
     }
 
     /// Like [`Self::call`], over the connection that `connect` returns. The server may hold the call for up to `wait`.
@@ -285,9 +289,9 @@ impl Link {
         if is_full { failed.retry_elsewhere() } else { failed }
     }
 
-    /// The connection for a separate call.
-    pub(crate) async fn channel(&self) -> Result<Arc<Channel>, Failed> {
-        self.connection.channel().await
+    /// The connection for a separate call of the method `path`.
+    pub(crate) async fn channel_for(&self, path: &'static str) -> Result<Arc<Channel>, Failed> {
+        self.connection.channel_for(path).await
     }
 
     /// The connection for a call that may take long.
@@ -319,24 +323,18 @@ impl Link {
         progress: Progress,
     ) -> Result<MessageStream<ScanResponse>, Failed> {
         let (channel, server) = (self.channel_for_long_call().await?, self.server().to_owned());
-        if let Some(unsupported) = channel.lacks_reads.get() {
-            return Err(unsupported.clone());
-        }
         let (demand, requests) = read::requests(scan, first_page_bytes, progress);
         let opened = channel.grpc.exchange(v1::RANGES_READ_SPEC.procedure, requests).await;
         let mut messages = opened.map_err(|error| self.failed(&channel, &error))?;
         let (sender, mut pages) = mpsc::unbounded_channel();
         self.runtime.handle().spawn(async move {
+            // The task keeps the connection open, and holds its permit for a long call.
+            let _open = channel;
             while let Some(message) =
                 tokio::select! { message = messages.next() => message, () = sender.closed() => None }
             {
                 let message = message.and_then(Grpc::decode).map_err(|error| failed_call(&server, &error));
                 let is_last = message.as_ref().map_or(true, |page: &ScanResponse| page.done);
-                if let Some(failed) =
-                    message.as_ref().err().filter(|it| it.cause.code == Some(Code::UNSUPPORTED))
-                {
-                    channel.lacks_reads.get_or_init(|| failed.clone());
-                }
                 if !message.as_ref().is_ok_and(read::is_echo) && sender.send(message).is_err() || is_last {
                     return;
                 }
@@ -549,7 +547,7 @@ impl<'a> Stream<'a> {
 
     /// Waits until the callers woken by the last responses, or a group of them, have made their next calls. This way,
     /// calls whose responses arrived together are sent together again. Otherwise they would split into smaller groups
-    /// that take turns, and the server's batches would be smaller.
+    /// that alternate, and the server's batches would be smaller.
     async fn wait_for_callers(&self) {
         let woken_callers = self.woken_callers.swap(0, Ordering::Relaxed);
         if self.has_woken_group.load(Ordering::Relaxed) && self.calls.queued() >= woken_callers {
@@ -568,7 +566,7 @@ impl<'a> Stream<'a> {
 }
 
 /// How many callers to wake at a time: half of those that wait. The server then works for one half while the other half
-/// makes its next calls. If all were woken together, client and server would take turns.
+/// makes its next calls. If all were woken together, client and server would wait for each other.
 fn group_size(callers: usize, responses: &[TaggedResponse]) -> usize {
     let gets =
         responses.iter().filter(|response| matches!(response.response, Some(Response::Get(_)))).count();

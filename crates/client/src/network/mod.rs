@@ -9,6 +9,7 @@
 //! | `read` | the requests of a scan, which follow its reader |
 //! | `size` | the size of a request, for the limits of messages and of writes in flight |
 //! | `connection` | the connection to one server, opened and reopened as needed |
+//! | `version` | which servers are too old |
 //! | `dial`, `tcp` | TCP, TLS 1.3, HTTP/2 |
 //! | `grpc`, `encoded` | separate calls, whose code all message types share |
 //! | `runtime` | where the client's tasks run |
@@ -35,8 +36,8 @@ mod runtime;
 mod size;
 mod status;
 mod tcp;
+mod version;
 
-pub use cluster::SCANS_MAX;
 pub(crate) use cluster::{Cluster, Config, READS_MAX, Refresher, Target};
 pub use cluster_mark::{ClusterMark, ReportedIdentity};
 pub(crate) use endpoint::Endpoint;

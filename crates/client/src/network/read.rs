@@ -1,4 +1,11 @@
 //! `Ranges/Read`: a scan whose pages are requested as its reader needs them.
+//!
+//! The server sends only the pages that the client has asked for, and the client is at most one page ahead of its reader.
+//! So a slow reader holds little memory, and does not block the connection.
+//!
+//! For example, a typed loop begins with a page of 4 KiB. If its reader stops there, nothing else is sent. If it goes on,
+//! the client asks for 32 KiB and 256 KiB at once, and then for 1 MiB whenever the reader needs another page. While the
+//! reader works through a page, a request for 0 bytes every 5 s tells the server that it still makes progress.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,7 +19,7 @@ use raftmap_proto::v1::{ReadRequest, ScanRequest, ScanResponse};
 
 use crate::message_stream::MessageStream;
 
-/// The first page of a reader of single entries, which pays for little more than it takes if it stops early.
+/// The size of the first page for a reader of single entries, which often stops after a few.
 pub(crate) const SMALL_PAGE_BYTES: u32 = 4 << 10;
 const PAGE_GROWTH: u32 = 8;
 /// The server limits the size, too.
@@ -45,7 +52,7 @@ impl Demand {
     }
 }
 
-/// The encoded requests of a scan, and the means to add to them.
+/// Returns the stream of a scan's encoded requests, and the [`Demand`] that adds to it.
 pub(super) fn requests(
     scan: &ScanRequest,
     page_bytes: u32,
@@ -72,7 +79,7 @@ pub(super) fn is_echo(message: &ScanResponse) -> bool {
     message.entries.is_empty() && !message.done
 }
 
-/// The pages, each requested when it is polled for. From the second one on, one more is on its way.
+/// Requests each page when the reader polls for it. From the second page on, it also requests the following one.
 pub(super) fn on_demand(demand: Demand, pages: MessageStream<ScanResponse>) -> MessageStream<ScanResponse> {
     let pages = stream::unfold((demand, pages, 0_u64), async |(mut demand, mut pages, taken)| {
         let wanted = match taken {

@@ -1,21 +1,14 @@
 //! What to do after a call that ended with an error status.
 
-use base64::engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig};
-use base64::{Engine, alphabet};
 use buffa::Message;
 use connectrpc::{ConnectError, ErrorCode};
+use data_encoding::BASE64_NOPAD;
 use raftmap_proto::v1::Failure;
 use raftmap_proto::v1::failure::Code;
 use rustls::AlertDescription;
 
 use crate::error::{CLUSTER_HEADER, with_causes};
 use crate::retry::{Failed, Next};
-
-/// Decodes the details of an error status. Connect allows them to omit the padding.
-const DETAIL_BASE64: GeneralPurpose = GeneralPurpose::new(
-    &alphabet::STANDARD,
-    GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
-);
 
 /// Converts an error status: from its `Failure` detail if there is one, otherwise from the status code.
 pub(super) fn failed_call(server: &str, error: &ConnectError) -> Failed {
@@ -69,7 +62,8 @@ fn failure_detail(error: &ConnectError) -> Option<Failure> {
         let name = detail.type_url.rsplit('/').next();
         name == Some("raftmap.v1.Failure")
     })?;
-    let bytes = DETAIL_BASE64.decode(detail.value.as_deref()?).ok()?;
+    // Connect allows details with and without padding.
+    let bytes = BASE64_NOPAD.decode(detail.value.as_deref()?.trim_end_matches('=').as_bytes()).ok()?;
     Failure::decode_from_slice(&bytes).ok()
 }
 

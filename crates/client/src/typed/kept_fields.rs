@@ -1,7 +1,15 @@
 //! Keeps the fields of a stored value that its type does not know, when an update writes it again.
 //!
-//! The type's view of the stored value, *before*, shows what it has dropped. Its difference to the value *after* the
-//! update shows what was meant to change. `tests/typed/kept-fields.json` has the cases, for all clients.
+//! An update changes only what its closure has changed. To tell what that is, it compares three forms of the value:
+//!
+//! ```text
+//! stored    {"visits":1,"email":"a"}
+//! before    {"visits":1}               decoded and encoded again: the type drops `email`
+//! after     {"visits":2}               the closure's result: it has changed `visits`
+//! written   {"visits":2,"email":"a"}
+//! ```
+//!
+//! `tests/typed/kept-fields.json` has the cases, for all clients.
 
 use std::cell::LazyCell;
 use std::cmp::Ordering;
@@ -66,7 +74,7 @@ impl Json {
         })
     }
 
-    /// A set can write its items in any order.
+    /// Sorts all arrays for a comparison, because a set can write its items in any order.
     fn sorted(mut self) -> Self {
         self.sort();
         self
@@ -83,7 +91,7 @@ impl Json {
         }
     }
 
-    /// Adds the fields that only `after` has: the defaults within those parts that have kept their stored form.
+    /// Adds the fields that only `after` has. These are the type's defaults in parts that have kept their stored form.
     fn complete(&mut self, after: &Self) {
         match (self, after) {
             (Self::Object(fields, Order(order)), Self::Object(known, Order(names))) => {
@@ -186,7 +194,7 @@ pub(super) fn keep(
     if let Some(merged) = attempt(&mut keep_all)? {
         return Ok(merged);
     }
-    // A field that changes the value is known under another name, and the type has written it under that.
+    // If keeping a field changes what the type reads, it is an alias: the type reads `mail`, and writes `email`. Drop it.
     fields.retain(|only| matches!(attempt(&mut |field| field == only), Ok(Some(_))));
     match attempt(&mut |field| fields.iter().any(|kept| kept == field))? {
         Some(merged) => Ok(merged),
@@ -248,7 +256,8 @@ fn merge(
     }
 }
 
-/// Items have no names, so only an unchanged one is recognized. `None` if one with unknown fields may have been changed.
+/// Gives each unchanged item of an array its stored form. Items have no names, so a changed one cannot be recognized.
+/// Returns `None` if an item with unknown fields may have been changed.
 fn merge_items(stored: &[Json], before: &[Json], after: &[Json]) -> Option<Vec<Json>> {
     if stored.len() != before.len() {
         return None;

@@ -59,7 +59,6 @@ use crate::client::Client;
 use crate::entry::Entry;
 use crate::error::quoted;
 use crate::queues::Name;
-use crate::several_maps::needing_newer_servers;
 use crate::txn::{Expected, Operation};
 
 pub use self::codec::{Codec, CodecError};
@@ -221,8 +220,7 @@ impl<K: Key, V: 'static> Map<K, V> {
     /// Returns the time until `key` expires, by the cluster's clock.
     pub async fn ttl(&self, key: impl AsKey<K>) -> Result<Ttl, MapError> {
         let (names, timeout) = ([self.name(key.to_stored().into())], self.client.timeouts(None).call);
-        let read = self.client.get_from_maps(&names, timeout).await;
-        let read = read.map_err(|error| needing_newer_servers(error, "reads of the remaining time"))?;
+        let read = self.client.get_from_maps(&names, timeout).await?;
         Ok(match read.entries[0].as_ref().map(|entry| entry.expires_at_ms) {
             None => Ttl::Absent,
             Some(None) => Ttl::Unlimited,
@@ -244,12 +242,12 @@ impl<K: Key, V: 'static> Map<K, V> {
     /// A value of another type stays. To remove it anyway, use [`Transaction::remove`], which does not read it.
     pub async fn remove(&self, key: impl AsKey<K>) -> Result<Option<V>, MapError> {
         let deadline = Instant::now() + self.client.timeouts(None).call;
-        let mut attempts = Attempts::new(&self.client, vec![self.name(key.to_stored().into())], deadline);
+        let mut attempts = Attempts::new(&self.client, self.name(key.to_stored().into()), deadline);
         loop {
-            let Some(entry) = attempts.read().await?[0].clone() else { return Ok(None) };
+            let Some(entry) = attempts.read().await? else { return Ok(None) };
             // Decoded twice, because a `V` that is kept during the commit would have to be `Send`.
             self.decode(&entry)?;
-            if attempts.commit(vec![(0, Change::Remove)]).await? {
+            if attempts.commit(Some(Change::Remove)).await? {
                 return self.decode(&entry).map(Some);
             }
         }

@@ -1,4 +1,8 @@
 //! Refuses a closure that moves a value by `remove` and `insert`, if that loses fields which its type does not know.
+//!
+//! For example, the key `a` has `{"visits":1,"email":"x"}`, and the type knows only `visits`. A closure reads and removes
+//! `a`, and inserts `{"visits":1}` at the new key `b`. The client cannot tell whether that is a move, which would lose
+//! `email`, so it writes nothing.
 
 use std::any::type_name;
 use std::collections::BTreeSet;

@@ -1,4 +1,7 @@
 //! Notices an update that would write an integer back as a rounded float, as `f64` and `serde_json::Value` do.
+//!
+//! For example, `[9007199254740993]` is stored, and a `Vec<f64>` writes it as `[9007199254740992.0]`. The integer is gone,
+//! and its nearest float has appeared with other digits, so the update is refused.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -269,10 +269,8 @@ impl<K: Key, V: 'static> Scan<K, V> {
         let opened = stream::iter(self.range.clone().map(|range| (self, range))).then(
             move |(scan, range)| async move {
                 let scan = scan.of_bytes(range).for_single_entries();
-                if keys_only { scan.keys_only() } else { scan }
-                    .open_in_turn()
-                    .await
-                    .map(|pages| pages.entries())
+                let scan = if keys_only { scan.keys_only() } else { scan };
+                scan.await.map(|pages| pages.entries())
             },
         );
         Iter(opened.try_flatten().map(move |entry| decode(&map, &entry?)).boxed())

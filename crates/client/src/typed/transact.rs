@@ -1,20 +1,20 @@
-//! Transactions that name their keys first, all in one map.
+//! The `transact` of a map: a transaction that names its keys in advance, so that its closure needs no `await`.
 //!
-//! So one read gives the closure a consistent state, and it needs no `await`. Callers queue in the order of their
-//! arrival, which rules out deadlocks.
+//! Only the final state of the closure's `BTreeMap` counts. Its difference from the first state becomes sets and removals
+//! of a [`Transaction`], whose rules for unknown fields, moves and expiry thus apply.
+//!
+//! For example, a call names `a`, `b`, `c` and `d`, and reads `a` = 1, `b` = 2 and `c` = 3. Its closure sets `a` to 9,
+//! removes `b`, and inserts `d` = 2. The commit writes these three keys, but fails if any of the four has changed.
 
-use std::any::type_name;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use tokio::time::Instant;
 
-use super::attempts::{Attempts, Changes};
-use super::changes::Change;
-use super::error::{closure_is_late, invalid, timed_out};
+use super::error::{invalid, timed_out};
+use super::run_transaction::Run;
+use super::transaction::Transaction;
 use super::{AsKey, Key, Map, MapError};
-use crate::entry::Entry;
 use crate::error::quoted;
 use crate::queues::{Keys, Name};
 
@@ -22,7 +22,7 @@ impl<K: Key, V: 'static> Map<K, V> {
     /// Changes several keys atomically. `change` gets those of `keys` that are present, and can insert, change and
     /// remove any of `keys`. If it returns `Ok`, its changes are written, once. Keys keep their expiry times, and
     /// values the fields that `V` does not know. Those fields cannot follow a value to another key, so such a move is
-    /// refused: use [`Transaction::move_entry`](super::Transaction::move_entry).
+    /// refused: use [`Transaction::move_entry`].
     ///
     /// `change` runs again if another client has changed one of the keys meanwhile, so it should have no other effects.
     ///
@@ -76,66 +76,53 @@ impl<K: Key, V: 'static> Map<K, V> {
         ttl: Option<Duration>,
         mut change: impl FnMut(&mut BTreeMap<K, V>) -> Result<T, E>,
     ) -> Result<T, E> {
-        let closure = self.client.closure();
-        let mut decide = |entries: &[Option<Entry>]| -> Result<(Changes, T), E> {
-            let present = entries.iter().flatten().map(|entry| self.decode_both(entry));
-            let mut draft = present.collect::<Result<BTreeMap<K, V>, MapError>>()?;
-            // Not the stored bytes: another program may have written the same value in another form.
-            let before = self.encode_all(&names, &draft)?;
-            let result = closure.call(|| change(&mut draft))?;
-            let after = self.encode_all(&names, &draft)?.into_iter().enumerate();
-            let changes = after.filter(|(place, value)| before[*place] != *value).map(|(place, value)| {
-                let stored = entries[place].as_ref().map(|entry| &entry.value);
-                let value =
-                    value.map(|value| self.keep_fields(&names[place].1, stored, value.into())).transpose()?;
-                Ok((place, value.map_or(Change::Remove, |value| Change::Set(value, ttl.into()))))
-            });
-            let changes = changes.collect::<Result<_, MapError>>()?;
-            self.check_nothing_is_lost(&names, entries, &changes)?;
-            Ok((changes, result))
-        };
-        if names.is_empty() {
-            return decide(&[]).map(|(_, result)| result);
+        // In a closure, the call could wait in the queues for the call that contains it.
+        if !names.is_empty() {
+            self.client.check_outside_closure().map_err(MapError::from)?;
         }
-        // Before the queue, in which it could wait for the call that contains it.
-        self.client.check_outside_closure().map_err(MapError::from)?;
         let timeout = self.client.timeouts(None).call;
-        let late = || {
-            MapError::from(timed_out(&names, timeout, "earlier calls of this client have made no progress"))
+        let Some(place) = self.client.queues().wait(Keys::updated(&names), timeout).await else {
+            let cause = "earlier calls of this client have made no progress";
+            return Err(MapError::from(timed_out(&names, timeout, cause)).into());
         };
-        let place = self.client.queues().wait(Keys::updated(&names), timeout).await.ok_or_else(late)?;
-        let deadline = Instant::now() + timeout;
-        let mut attempts = Attempts::new(&self.client, names.clone(), deadline);
+        let mut run = Run::of_named_keys(&self.client, Keys::updated(&names), place);
         loop {
-            let entries = attempts.read().await.map_err(MapError::from)?;
-            place.record_progress();
-            let (changes, result) = decide(entries)?;
-            if Instant::now() >= deadline {
-                return Err(closure_is_late(timeout).into());
-            }
-            let is_done = changes.is_empty() || attempts.commit(changes).await.map_err(MapError::from)?;
-            place.record_progress();
-            if is_done {
+            let transaction = run.begin().await?;
+            let result = self.change_in(&transaction, &names, ttl, &mut change)?;
+            if run.finish(transaction.end(), true).await? {
                 return Ok(result);
             }
         }
     }
 
-    fn check_nothing_is_lost(
+    /// Runs `change` on the entries that `transaction` has read in advance, and writes the difference to it.
+    fn change_in<T, E: From<MapError>>(
         &self,
+        transaction: &Transaction,
         names: &[Name],
-        entries: &[Option<Entry>],
-        changes: &Changes,
-    ) -> Result<(), MapError> {
-        let inserted = changes.iter().find(|(place, _)| entries[*place].is_none());
-        let Some((place, Change::Set(value, _))) = inserted else { return Ok(()) };
-        let removed = changes.iter().filter(|(_, change)| matches!(change, Change::Remove));
-        removed
-            .filter_map(|(place, _)| self.removed(&names[*place].1, &entries[*place].as_ref()?.value))
-            .try_for_each(|removed| removed.check_not_moved_to(&names[*place].1, type_name::<V>(), value))
+        ttl: Option<Duration>,
+        change: &mut impl FnMut(&mut BTreeMap<K, V>) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let present = transaction.state(&self.client)?.read_all();
+        let decoded = present.iter().map(|entry| self.decode_both(entry));
+        let mut draft = decoded.collect::<Result<BTreeMap<K, V>, MapError>>()?;
+        // The stored bytes would not do here: another program may have written the same value in another form.
+        let before = self.encode_all(names, &draft)?;
+        let result = self.client.closure().call(|| change(&mut draft))?;
+        let after = self.encode_all(names, &draft)?;
+        for (((_, key), old), new) in names.iter().zip(before).zip(after) {
+            if new == old {
+                continue;
+            }
+            match new {
+                Some(value) => transaction.set_encoded(self, key.clone(), value, ttl)?,
+                None => transaction.remove_stored(self, key.clone())?,
+            }
+        }
+        Ok(result)
     }
 
-    /// The value that each of `names` has in `draft`.
+    /// The value that each of `names` has in `draft`. Fails if `draft` has another key.
     fn encode_all(&self, names: &[Name], draft: &BTreeMap<K, V>) -> Result<Vec<Option<Bytes>>, MapError> {
         let mut values = vec![None; names.len()];
         for (key, value) in draft {

@@ -1,4 +1,10 @@
 //! One attempt of a transaction over several maps: the calls of its closure, and the reads of single keys.
+//!
+//! All that the closure has read was true at one revision, so it never sees a mix of two states.
+//!
+//! For example, the closure reads `a` at revision 10, and then `b` at revision 14. If `b` was last written at 8, it had the
+//! same value at 10. If it was written at 12, or is absent, the client reads both keys again with one request, say at 15.
+//! If `a` is unchanged, the attempt continues at revision 15. Otherwise it ends with a conflict.
 
 use std::any::type_name;
 use std::fmt;
@@ -47,7 +53,7 @@ struct Shared {
 }
 
 impl Transaction {
-    /// `earlier` has the keys of earlier attempts.
+    /// `earlier` has the keys that were read in advance.
     pub(super) fn new(client: Client, deadline: Instant, earlier: Option<(&[Name], Snapshot)>) -> Self {
         let mut state = State::default();
         if let Some((names, Snapshot { revision, entries, .. })) = earlier {
@@ -238,6 +244,17 @@ impl Transaction {
         value: &V,
         ttl: Option<Duration>,
     ) -> Result<(), MapError> {
+        let encoded = map.encode(&key, value)?;
+        self.set_encoded(map, key, encoded, ttl)
+    }
+
+    pub(super) fn set_encoded<K: Key, V: 'static>(
+        &self,
+        map: &Map<K, V>,
+        key: Bytes,
+        encoded: Bytes,
+        ttl: Option<Duration>,
+    ) -> Result<(), MapError> {
         let (name, mut state) = (map.name(key), self.state(&map.client)?);
         // A page may have more keys than the closure has looked at.
         if state.returned.contains(&name) {
@@ -248,7 +265,7 @@ impl Transaction {
             Some(Change::Set(stored, _)) => Some(stored),
             _ => state.read_entry(&name).map(|entry| &entry.value),
         };
-        let value = map.encode_over(&name.1, stored, value)?;
+        let value = map.keep_fields(&name.1, stored, encoded.into())?;
         if stored.is_none() {
             state.inserted.insert(name.clone(), type_name::<V>());
         }

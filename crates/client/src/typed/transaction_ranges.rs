@@ -1,4 +1,9 @@
-//! The reads of ranges in a transaction. Each page becomes a condition of the commit.
+//! The reads of ranges in a transaction.
+//!
+//! Each page becomes a condition of the commit: its part of the range must have as many keys, and none of them newer.
+//!
+//! For example, a page has 3 keys at revision 10. A removal leaves 2 keys, and an insertion makes 4. A change, or a removal
+//! together with an insertion, leaves 3, but one of them has a revision above 10. The commit fails in all these cases.
 
 use std::iter::repeat_n;
 use std::pin::pin;
@@ -113,8 +118,8 @@ impl Transaction {
         keys.into_iter().try_for_each(|key| self.remove_stored(map, key)).map(|()| count)
     }
 
-    /// Fails if a request cannot have so many keys. Servers name their limit only in a refusal, and empty keys make
-    /// sure that they refuse.
+    /// Fails if a request cannot have so many keys. Servers name their limit only in a refusal, so this sends a read of
+    /// that many keys. They are empty, so the servers refuse the read in any case, and look nothing up.
     async fn check_fit(&self, of_map: &Client, keys: usize) -> Result<(), MapError> {
         let probe = of_map.get_many(repeat_n(Bytes::new(), keys)).timeout(self.time_left());
         match outside_transaction(probe).await {
@@ -184,7 +189,7 @@ impl Transaction {
         let (client, StoredRange { start, end }) = (self.client().map(map), query.range.clone());
         let mut scan = client.scan().start(start).end(end).limit(u32::try_from(limit).unwrap_or(u32::MAX));
         (scan.request.reverse, scan.request.keys_only) = (query.is_reversed, query.keys_only);
-        let mut pages = scan.timeout(self.time_left()).open_in_turn().await?;
+        let mut pages = scan.timeout(self.time_left()).await?;
         let (mut revision, mut stored) = (0, Vec::new());
         while let Some(page) = pages.next_page().await? {
             revision = page.revision;

@@ -20,17 +20,18 @@ use crate::queues::{Keys, Name};
 pub(super) struct State {
     /// The revision at which all of `known` and `ranges` held.
     pub(super) revision: Option<u64>,
-    /// Includes keys that only earlier attempts have asked for.
+    /// The keys that were loaded. Those that were read in advance count for the commit only once the closure reads them.
     pub(super) known: BTreeMap<Name, Known>,
-    /// What it has found in ranges.
+    /// A condition for each page and count that the closure has read.
     pub(super) ranges: Vec<RangeCondition>,
-    /// Their entries. Each becomes known once it is used as a single key, so that a commit names only those.
+    /// The entries of those pages. One moves to `known` only if the closure uses its key, so that the commit stays small.
     pub(super) listed: BTreeMap<Name, Entry>,
-    /// The ranges that it has asked for, without their limits.
+    /// The ranges that the closure has asked for, without their limits, for the turn of a later attempt.
     pub(super) asked: BTreeSet<(Arc<str>, StoredRange)>,
     pub(super) changes: BTreeMap<Name, Change>,
-    /// The keys whose values the closure has seen, and the seen values with unknown fields that it has removed.
+    /// The keys whose values the closure has seen.
     pub(super) returned: BTreeSet<Name>,
+    /// The values with unknown fields that the closure has seen and then removed.
     pub(super) removed: Vec<(Name, Removed)>,
     /// The keys that `insert` has created, with the types of their values.
     pub(super) inserted: BTreeMap<Name, &'static str>,
@@ -84,7 +85,8 @@ impl State {
         from_start.take_while(move |((of, key), _)| of == map && range.contains(key))
     }
 
-    /// Also returns whether the page is known to fit the earlier reads.
+    /// Adds the condition for a page. Returns what the closure sees of it, and whether it has the revision of the earlier
+    /// reads.
     pub(super) fn add_page(
         &mut self,
         map: &Arc<str>,
@@ -119,7 +121,7 @@ impl State {
         }
     }
 
-    /// `None` if the key must be loaded.
+    /// The value that the closure sees. `None` if the key must be loaded first, and `Some(None)` if it is absent.
     pub(super) fn value(&self, name: &Name) -> Option<Option<&Bytes>> {
         match self.changes.get(name) {
             Some(Change::Remove) => Some(None),
@@ -139,6 +141,13 @@ impl State {
             self.changes.insert(name.clone(), Change::Set(sum, Expiry::Kept));
         }
         Ok(self.value(name).flatten().cloned())
+    }
+
+    /// Returns all known entries to the closure. The commit then depends on all known keys, also on the absent ones.
+    pub(super) fn read_all(&mut self) -> Vec<Entry> {
+        self.returned.extend(self.known.keys().cloned());
+        self.known.values_mut().for_each(|known| known.is_read = true);
+        self.known.values().filter_map(|known| known.entry.clone()).collect()
     }
 
     pub(super) fn read_entry(&self, name: &Name) -> Option<&Entry> {

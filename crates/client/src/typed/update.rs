@@ -1,4 +1,12 @@
 //! Updates of one key. Those that wait for the same key share a read and a commit.
+//!
+//! Each update is applied once, to the result of the one before it. No caller gets a result before the shared commit has
+//! succeeded, not even an error of its own closure.
+//!
+//! For example, three updates of one client each add 1 to a key that has the value 5. The first one *drives*: it reads 5,
+//! and computes 6. It sends 6 to its first passenger, which replies 7, and 7 to the second, which replies 8. One commit
+//! writes 8, and the calls return 6, 7 and 8. After a conflict, all three closures run again. If the servers refuse the
+//! value, for example as too large, each update tries alone, so that only the one that has caused the refusal fails.
 
 use std::time::Duration;
 
@@ -8,7 +16,7 @@ use raftmap_proto::v1::failure::Code;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::attempts::{Attempts, Changes};
+use super::attempts::Attempts;
 use super::changes::Change;
 use super::error::{closure_is_late, timed_out};
 use super::{AsKey, Key, Map, MapError};
@@ -59,7 +67,7 @@ impl<K: Key, V: 'static> Map<K, V> {
         mut change: impl FnMut(Option<V>) -> V,
     ) -> Result<V, MapError> {
         let (client, name) = (&self.client, &self.name(key.clone()));
-        // As a passenger, it would make no request of its own.
+        // Requests check this too, but a passenger makes none.
         client.check_outside_closure()?;
         let (timeout, closure) = (client.timeouts(None).call, client.closure());
         let deadline = Instant::now() + timeout;
@@ -135,7 +143,7 @@ impl<T, F: FnMut(Option<&Bytes>) -> Result<(Updated, T), MapError>> Update<'_, F
                     return None;
                 }
             }
-            // Only if the other update's caller no longer polls it.
+            // This time runs out only if the caller of the driving update no longer polls it.
             let wait_max = 2 * self.client.timeouts(None).call;
             let Ok(next) = timeout_at(self.deadline + wait_max, ticket.steps.recv()).await else {
                 return Some(Err(abandoned().into()));
@@ -146,10 +154,10 @@ impl<T, F: FnMut(Option<&Bytes>) -> Result<(Updated, T), MapError>> Update<'_, F
 
     /// Reads and commits, for the passengers too. `None`: nothing was written, so start again.
     async fn drive(&mut self, record_progress: impl Fn()) -> Result<Option<T>, MapError> {
-        let attempts = Attempts::new(self.client, vec![self.name.clone()], self.deadline);
+        let attempts = Attempts::new(self.client, self.name.clone(), self.deadline);
         let mut trip = Trip { attempts, passengers: Vec::new(), is_sent: false };
         loop {
-            let stored = trip.attempts.read().await?[0].as_ref().map(|entry| entry.value.clone());
+            let stored = trip.attempts.read().await?.map(|entry| entry.value);
             record_progress();
             let (mut updated, result) = match (self.apply)(stored.as_ref()) {
                 Ok((updated, value)) => (Some(updated), Ok(value)),
@@ -157,12 +165,12 @@ impl<T, F: FnMut(Option<&Bytes>) -> Result<(Updated, T), MapError>> Update<'_, F
                 Err(error) => (None, Err(error)),
             };
             self.apply_passengers(&mut trip.passengers, stored, &mut updated).await;
-            let changes = Vec::from_iter(updated.map(|(value, ttl)| (0, Change::Set(value, ttl.into()))));
+            let change = updated.map(|(value, ttl)| Change::Set(value, ttl.into()));
             let (is_shared, committed);
             (is_shared, (trip, committed)) = match trip.passengers.is_empty() {
-                true => (false, trip.commit(changes).await),
+                true => (false, trip.commit(change).await),
                 // The passengers must learn the outcome even if this call is cancelled.
-                false => (true, tokio::spawn(trip.commit(changes)).await.map_err(|_| abandoned())?),
+                false => (true, tokio::spawn(trip.commit(change)).await.map_err(|_| abandoned())?),
             };
             record_progress();
             match committed {
@@ -186,7 +194,7 @@ impl<T, F: FnMut(Option<&Bytes>) -> Result<(Updated, T), MapError>> Update<'_, F
         updated: &mut Option<Updated>,
     ) {
         let (mut earlier, began) = (std::mem::take(aboard).into_iter(), Instant::now());
-        // Half of it, so that the others can still succeed after one that is no longer polled.
+        // A passenger that is no longer polled costs half of the timeout, so that the others can still succeed.
         let wait_max = self.client.timeouts(None).call / 2;
         while aboard.len() < PASSENGERS_MAX
             && let Some(passenger) = earlier.next().or_else(|| {
@@ -215,9 +223,9 @@ struct Trip {
 }
 
 impl Trip {
-    async fn commit(mut self, changes: Changes) -> (Self, Result<bool, Error>) {
+    async fn commit(mut self, change: Option<Change>) -> (Self, Result<bool, Error>) {
         self.is_sent = true;
-        let committed = self.attempts.commit(changes).await;
+        let committed = self.attempts.commit(change).await;
         self.is_sent = false;
         match &committed {
             Ok(false) => {}
@@ -243,7 +251,7 @@ impl Drop for Trip {
     }
 }
 
-/// Whether the value of one update may have caused the refusal.
+/// Whether the value of a single update may have caused the refusal of a shared commit.
 fn may_be_of_one(error: &Error) -> bool {
     !error.maybe_applied() && matches!(error.cause().code, Some(Code::TOO_LARGE | Code::INVALID))
 }

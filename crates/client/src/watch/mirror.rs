@@ -18,7 +18,6 @@ use crate::call::{Running, timeout_option};
 use crate::client::Client;
 use crate::entry::Entry;
 use crate::error::{Cause, Error};
-use crate::several_maps::is_unsupported;
 
 /// The pause after an error. A refusal returns at once.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -196,7 +195,7 @@ impl Updater {
                 self.copy().set_clock(time_ms);
                 true
             }
-            Err(error) => is_unsupported(&error),
+            Err(_) => false,
         }
     }
 }

@@ -1,8 +1,11 @@
 //! The entries of a mirror, and the time by which they expire. It has no I/O.
 //!
-//! The time in a watch's message is that of the last log entry, so it stands still in an idle cluster. A mirror
-//! therefore also asks for the cluster's clock. Both times are lower bounds, and both advance with this machine's
-//! monotonic clock. So a key is never hidden before its time, and an outage does not keep it.
+//! A mirror never hides a key before its time, and an outage does not keep a key. The mirror has two lower bounds of the
+//! cluster time, and advances both with this machine's monotonic clock. One is the time in a watch's message. That is the
+//! time of the last log entry, which stands still in an idle cluster, so the mirror also asks for the cluster's clock.
+//!
+//! For example, a key expires at 12:10. The last write was at 12:00, so all messages say 12:00. The cluster's clock says
+//! 12:09. One minute after that response, the mirror hides the key, whether or not a server can be reached.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -156,7 +156,7 @@ impl Watch<'_> {
         let messages = loop {
             match attempts.open(&request, Target::Any, SILENCE_TIMEOUT).await {
                 Ok(messages) => break messages,
-                Err(failed) => attempts.retry(&retried_elsewhere(failed)).await?,
+                Err(failed) => attempts.retry(&failed).await?,
             };
         };
         let (sender, receiver) = mpsc::channel(1);
@@ -178,11 +178,6 @@ impl<'a> IntoFuture for Watch<'a> {
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(self.begin())
     }
-}
-
-/// A server of an older version does not support watches. During an upgrade, another one may.
-fn retried_elsewhere(failed: Failed) -> Failed {
-    if failed.cause.code == Some(Code::UNSUPPORTED) { failed.retry_elsewhere() } else { failed }
 }
 
 /// Forwards changes, and moves to another server whenever one fails. Returns the error once none of them can continue.
@@ -212,7 +207,7 @@ async fn follow(
                         (opened, timeout_factor, was_refused) = (Some(messages), 1, false);
                         continue;
                     }
-                    Err(failed) => (server, retried_elsewhere(failed)),
+                    Err(failed) => (server, failed),
                 }
             }
         };

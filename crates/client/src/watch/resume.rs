@@ -1,5 +1,10 @@
-//! The progress of a watch: which changes are complete, and where to resume after a failure. Pure: no clock, no
-//! sockets.
+//! The progress of a watch: which changes are complete, and where to resume after a failure. Pure: no clock, no sockets.
+//!
+//! The program gets each change once, and all changes of one revision together.
+//!
+//! For example, revision 7 writes `c` and `d`. A server sends all changes through 5, then `c` with a position, and fails.
+//! The watch holds `c` back, and resumes after 5 from that position. The next server sends `d` and says "through 8", so the
+//! program gets `c` and `d` with the revision 8.
 
 use bytes::Bytes;
 use raftmap_proto::v1::{WatchRequest, WatchResponse, change};
@@ -57,7 +62,7 @@ pub(super) struct Resume {
     /// Changes received since the last complete revision.
     pending: Vec<Change>,
     is_reset: bool,
-    /// The latest known cluster time. Servers of earlier versions do not always send it.
+    /// The latest known cluster time. A server that lags behind the previous one reports an earlier time.
     time_ms: u64,
 }
 

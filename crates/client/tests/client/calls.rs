@@ -145,10 +145,8 @@ async fn the_members_of_the_cluster_are_listed() {
     assert_eq!(members.members.iter().map(|member| member.is_leader).collect::<Vec<_>>(), [true, false]);
 }
 
-/// Programs of earlier versions use the messages of the protocol.
 #[tokio::test]
-#[expect(deprecated, reason = "it must still work")]
-async fn messages_of_the_protocol_are_still_accepted_and_returned() {
+async fn messages_of_the_protocol_are_accepted_and_returned() {
     let cluster = TestCluster::start(1).await;
     let client = cluster.client().await;
     let members: MembersResponse = client.members().await.unwrap();

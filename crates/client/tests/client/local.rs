@@ -5,37 +5,64 @@ use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
 use futures::{FutureExt, StreamExt, TryStreamExt, future, stream};
-use raftmap_client::{Client, Code, Entry, Error, LocalAnswer, LocalMessages, LocalService, SCANS_MAX};
+use raftmap_client::{Client, Code, Entry, Error, LocalAnswer, LocalMessages, LocalService};
 use raftmap_proto::v1::failure::Outcome;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    AddMemberRequest, BackupRequest, BackupResponse, Failure, MembersRequest, MembersResponse,
-    OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest, ScanRequest, ScanResponse, StatusRequest,
-    StatusResponse,
+    self, Failure, OpenSessionRequest, OpenSessionResponse, ScanRequest, ScanResponse, WatchRequest,
+    WatchResponse,
 };
 
 use crate::world::{World, failure, not_applied};
 use crate::{LONG, SHORT, eventually};
 
 /// What the server does with a request.
-enum Act {
+pub enum Act {
     /// Applies it, but returns this failure.
     ApplyAndFail(Failure),
     Fail(Failure),
     Ignore,
 }
 
-struct Server {
+/// A server that records the call and the map of each request. All maps have the same content.
+pub struct Server {
     world: Mutex<World>,
+    received: Mutex<Vec<(&'static str, String)>>,
     /// For the next requests. All later ones are applied normally.
     acts: Mutex<VecDeque<Act>>,
     stopped: Mutex<Option<String>>,
 }
 
-fn start(acts: impl IntoIterator<Item = Act>) -> (Client, Arc<Server>) {
+impl Server {
+    fn record(&self, call: &'static str, map: &str) {
+        self.received.lock().unwrap().push((call, map.to_owned()));
+    }
+
+    /// Removes and returns the recorded calls and their maps.
+    pub fn take(&self) -> Vec<(&'static str, String)> {
+        std::mem::take(&mut *self.received.lock().unwrap())
+    }
+}
+
+pub fn map_of(request: &Request) -> (&'static str, &str) {
+    match request {
+        Request::Get(get) => ("get", &get.map),
+        Request::Put(put) => ("put", &put.map),
+        Request::Delete(delete) => ("delete", &delete.map),
+        Request::Txn(txn) => ("txn", &txn.map),
+        Request::DropMap(drop_map) => ("drop map", &drop_map.map),
+    }
+}
+
+pub fn start(acts: impl IntoIterator<Item = Act>) -> (Client, Arc<Server>) {
     let acts = Mutex::new(acts.into_iter().collect());
-    let server = Arc::new(Server { world: Mutex::new(World::new()), acts, stopped: Mutex::default() });
+    let server = Arc::new(Server {
+        world: Mutex::new(World::new()),
+        received: Mutex::default(),
+        acts,
+        stopped: Mutex::default(),
+    });
     (Client::local(Arc::clone(&server) as Arc<dyn LocalService>), server)
 }
 
@@ -43,8 +70,19 @@ fn ready_answer<T: Send + 'static>(answer: Result<T, Failure>) -> LocalAnswer<'s
     future::ready(answer).boxed()
 }
 
+/// Implements calls that only tests with a real node make.
+macro_rules! unsupported {
+    ($($method:ident($request:ty) -> $response:ty;)*) => {$(
+        fn $method(&self, _: $request, _: Instant) -> LocalAnswer<'_, $response> {
+            ready_answer(Err(not_applied(Code::UNSUPPORTED)))
+        }
+    )*};
+}
+
 impl LocalService for Server {
     fn ask(&self, request: Request, _: Instant) -> LocalAnswer<'_, Response> {
+        let (call, map) = map_of(&request);
+        self.record(call, map);
         let apply = || self.world.lock().unwrap().apply(&request);
         ready_answer(match self.acts.lock().unwrap().pop_front() {
             None => Ok(apply()),
@@ -57,7 +95,8 @@ impl LocalService for Server {
         })
     }
 
-    fn open_session(&self, _: OpenSessionRequest, _: Instant) -> LocalAnswer<'_, OpenSessionResponse> {
+    fn open_session(&self, request: OpenSessionRequest, _: Instant) -> LocalAnswer<'_, OpenSessionResponse> {
+        self.record("open session", &request.map);
         let session_id = self.world.lock().unwrap().open_session();
         ready_answer(Ok(OpenSessionResponse {
             session_id,
@@ -66,30 +105,33 @@ impl LocalService for Server {
         }))
     }
 
-    fn scan(&self, scan: ScanRequest, _: Instant) -> LocalAnswer<'_, LocalMessages<ScanResponse>> {
+    fn read(&self, scan: ScanRequest, _: u32, _: Instant) -> LocalAnswer<'_, LocalMessages<ScanResponse>> {
+        self.record("scan", &scan.map);
         let entries = self.world.lock().unwrap().scan(&scan);
         let page = ScanResponse { entries, done: true, ..ScanResponse::default() };
         ready_answer(Ok(stream::iter([Ok(page)]).boxed()))
     }
 
-    fn members(&self, _: MembersRequest, _: Instant) -> LocalAnswer<'_, MembersResponse> {
-        ready_answer(Ok(MembersResponse::default()))
+    fn watch(&self, watch: WatchRequest, _: Instant) -> LocalAnswer<'_, LocalMessages<WatchResponse>> {
+        self.record("watch", &watch.map);
+        let first = WatchResponse { reset: true, through: 1, ..WatchResponse::default() };
+        ready_answer(Ok(stream::iter([Ok(first)]).chain(stream::pending()).boxed()))
     }
 
-    fn status(&self, _: StatusRequest, _: Instant) -> LocalAnswer<'_, StatusResponse> {
-        ready_answer(Ok(StatusResponse::default()))
-    }
-
-    fn add_member(&self, _: AddMemberRequest, _: Instant) -> LocalAnswer<'_, ()> {
-        ready_answer(Ok(()))
-    }
-
-    fn remove_member(&self, _: RemoveMemberRequest, _: Instant) -> LocalAnswer<'_, ()> {
-        ready_answer(Ok(()))
-    }
-
-    fn backup(&self, _: BackupRequest, _: Instant) -> LocalAnswer<'_, LocalMessages<BackupResponse>> {
-        ready_answer(Err(not_applied(Code::UNSUPPORTED)))
+    unsupported! {
+        count(v1::CountRequest) -> LocalMessages<v1::CountResponse>;
+        get_from_maps(v1::MultiGetRequest) -> v1::MultiGetResponse;
+        take_turn(v1::TakeTurnRequest) -> v1::MultiGetResponse;
+        commit_to_maps(v1::MultiCommitRequest) -> v1::MultiCommitResponse;
+        get_with_ranges(v1::RangeGetRequest) -> v1::RangeGetResponse;
+        commit_with_ranges(v1::RangeCommitRequest) -> v1::MultiCommitResponse;
+        maps(v1::MapsRequest) -> v1::MapsResponse;
+        import_etcd(v1::ImportEtcdRequest) -> ();
+        members(v1::MembersRequest) -> v1::MembersResponse;
+        status(v1::StatusRequest) -> v1::StatusResponse;
+        add_member(v1::AddMemberRequest) -> ();
+        remove_member(v1::RemoveMemberRequest) -> ();
+        backup(v1::BackupRequest) -> LocalMessages<v1::BackupResponse>;
     }
 
     fn stopped(&self) -> Option<String> {
@@ -153,13 +195,12 @@ async fn a_lock_that_may_have_been_taken_is_released() {
     eventually("a free lock", || server.world.lock().unwrap().entries.is_empty()).await;
 }
 
-/// The limit on scans comes from the flow-control window of a connection, and a local client has no connection.
 #[tokio::test]
 async fn the_number_of_open_scans_is_not_limited() {
     let (client, _server) = start([]);
     client.put("k", "v").await.unwrap();
     let mut open = Vec::new();
-    for _ in 0..3 * SCANS_MAX {
+    for _ in 0..24 {
         open.push(client.scan().await.unwrap());
     }
     for pages in open {

@@ -12,6 +12,7 @@ mod scans;
 mod server;
 mod streams;
 mod tls;
+mod versions;
 mod watches;
 mod world;
 mod writes;

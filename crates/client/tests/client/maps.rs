@@ -1,109 +1,11 @@
 //! Each request carries the name of its map.
 
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use futures::{FutureExt, StreamExt, future, stream};
-use raftmap_client::{Client, Code, Expected, LocalAnswer, LocalMessages, LocalService, Operation};
-use raftmap_proto::v1::tagged_request::Request;
-use raftmap_proto::v1::tagged_response::Response;
-use raftmap_proto::v1::{
-    AddMemberRequest, BackupRequest, BackupResponse, Failure, MembersRequest, MembersResponse,
-    OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest, ScanRequest, ScanResponse, StatusRequest,
-    StatusResponse, WatchRequest, WatchResponse,
-};
+use raftmap_client::{Client, Expected, Map, MapError, Operation};
 
 use crate::TestCluster;
-use crate::world::{World, not_applied};
-
-/// A server that records the call and the map of each request. All maps have the same content.
-struct Server {
-    world: Mutex<World>,
-    received: Mutex<Vec<(&'static str, String)>>,
-}
-
-impl Server {
-    fn record(&self, call: &'static str, map: &str) {
-        self.received.lock().unwrap().push((call, map.to_owned()));
-    }
-
-    /// Removes and returns the recorded calls and their maps.
-    fn take(&self) -> Vec<(&'static str, String)> {
-        std::mem::take(&mut *self.received.lock().unwrap())
-    }
-}
-
-fn ready_answer<T: Send + 'static>(response: Result<T, Failure>) -> LocalAnswer<'static, T> {
-    future::ready(response).boxed()
-}
-
-fn map_of(request: &Request) -> (&'static str, &str) {
-    match request {
-        Request::Get(get) => ("get", &get.map),
-        Request::Put(put) => ("put", &put.map),
-        Request::Delete(delete) => ("delete", &delete.map),
-        Request::Txn(txn) => ("txn", &txn.map),
-        Request::DropMap(drop_map) => ("drop map", &drop_map.map),
-    }
-}
-
-impl LocalService for Server {
-    fn ask(&self, request: Request, _: Instant) -> LocalAnswer<'_, Response> {
-        let (call, map) = map_of(&request);
-        self.record(call, map);
-        ready_answer(Ok(self.world.lock().unwrap().apply(&request)))
-    }
-
-    fn open_session(&self, request: OpenSessionRequest, _: Instant) -> LocalAnswer<'_, OpenSessionResponse> {
-        self.record("open session", &request.map);
-        let session_id = self.world.lock().unwrap().open_session();
-        ready_answer(Ok(OpenSessionResponse {
-            session_id,
-            max_in_flight: 8,
-            ..OpenSessionResponse::default()
-        }))
-    }
-
-    fn scan(&self, scan: ScanRequest, _: Instant) -> LocalAnswer<'_, LocalMessages<ScanResponse>> {
-        self.record("scan", &scan.map);
-        ready_answer(Ok(stream::iter([Ok(ScanResponse { done: true, ..ScanResponse::default() })]).boxed()))
-    }
-
-    fn watch(&self, watch: WatchRequest, _: Instant) -> LocalAnswer<'_, LocalMessages<WatchResponse>> {
-        self.record("watch", &watch.map);
-        let first = WatchResponse { reset: true, through: 1, ..WatchResponse::default() };
-        ready_answer(Ok(stream::iter([Ok(first)]).chain(stream::pending()).boxed()))
-    }
-
-    fn members(&self, _: MembersRequest, _: Instant) -> LocalAnswer<'_, MembersResponse> {
-        ready_answer(Ok(MembersResponse::default()))
-    }
-
-    fn status(&self, _: StatusRequest, _: Instant) -> LocalAnswer<'_, StatusResponse> {
-        ready_answer(Ok(StatusResponse::default()))
-    }
-
-    fn add_member(&self, _: AddMemberRequest, _: Instant) -> LocalAnswer<'_, ()> {
-        ready_answer(Ok(()))
-    }
-
-    fn remove_member(&self, _: RemoveMemberRequest, _: Instant) -> LocalAnswer<'_, ()> {
-        ready_answer(Ok(()))
-    }
-
-    fn backup(&self, _: BackupRequest, _: Instant) -> LocalAnswer<'_, LocalMessages<BackupResponse>> {
-        ready_answer(Err(not_applied(Code::UNSUPPORTED)))
-    }
-
-    fn stopped(&self) -> Option<String> {
-        None
-    }
-}
-
-fn start() -> (Client, Arc<Server>) {
-    let server = Arc::new(Server { world: Mutex::new(World::new()), received: Mutex::default() });
-    (Client::local(Arc::clone(&server) as Arc<dyn LocalService>), server)
-}
+use crate::local::{map_of, start};
 
 /// Makes each call that concerns a map.
 async fn make_all_calls(client: &Client) {
@@ -128,7 +30,7 @@ async fn make_all_calls(client: &Client) {
 
 #[tokio::test]
 async fn every_request_carries_the_name_of_its_map() {
-    let (client, server) = start();
+    let (client, server) = start([]);
     make_all_calls(&client).await;
     let (sessions, default): (Vec<_>, Vec<_>) =
         server.take().into_iter().partition(|(call, _)| *call == "open session");
@@ -144,6 +46,21 @@ async fn every_request_carries_the_name_of_its_map() {
     carts.map("").get("k").await.unwrap();
     client.get("k").await.unwrap();
     assert_eq!(server.take(), [("get", "orders".to_owned()), ("get", String::new()), ("get", String::new())]);
+}
+
+#[tokio::test]
+async fn a_transact_without_a_conflict_sends_one_get_and_one_txn() {
+    let (client, server) = start([]);
+    let purses: Map<String, u32> = client.typed("purses");
+    purses.insert("ann", &50).await.unwrap();
+    server.take();
+    let hand_over = purses.transact(["ann", "bob"], |purses| {
+        let amount = purses.remove("ann").unwrap();
+        Ok::<_, MapError>(purses.insert("bob".to_owned(), amount))
+    });
+    assert_eq!(hand_over.await.unwrap(), None);
+    assert_eq!(server.take(), [("get", "purses".to_owned()), ("txn", "purses".to_owned())]);
+    assert_eq!(purses.get_many(["ann", "bob"]).await.unwrap(), [None, Some(50)]);
 }
 
 #[tokio::test]

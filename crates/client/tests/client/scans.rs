@@ -146,21 +146,6 @@ async fn a_scan_fails_if_its_connection_is_lost() {
 }
 
 #[tokio::test]
-async fn the_number_of_open_scans_is_limited_at_an_older_server() {
-    let cluster = TestCluster::start(1).await;
-    cluster.servers[0].refuse_reads();
-    let client = filled(&cluster).await;
-    let mut open = Vec::new();
-    for _ in 0..raftmap_client::SCANS_MAX {
-        open.push(client.scan().await.unwrap());
-    }
-    let Err(error) = client.scan().await else { panic!("a scan beyond the limit must fail") };
-    assert_eq!((error.cause().code, error.cause().limit), (Some(Code::OVERLOADED), 8));
-    open.pop();
-    client.scan().await.unwrap();
-}
-
-#[tokio::test]
 async fn only_a_typed_loop_begins_with_a_small_page() {
     let cluster = TestCluster::start(1).await;
     let client = filled(&cluster).await;

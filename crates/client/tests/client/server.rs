@@ -82,7 +82,6 @@ struct State {
     batches: Mutex<Vec<usize>>,
     members: Mutex<MembersResponse>,
     members_asked: AtomicBool,
-    lacks_reads: AtomicBool,
     first_page_bytes: AtomicU32,
     streams: AtomicUsize,
     open_streams: AtomicUsize,
@@ -132,7 +131,6 @@ impl Server {
             batches: Mutex::default(),
             members: Mutex::new(members),
             members_asked: AtomicBool::new(false),
-            lacks_reads: AtomicBool::new(false),
             first_page_bytes: AtomicU32::new(0),
             streams: AtomicUsize::new(0),
             open_streams: AtomicUsize::new(0),
@@ -217,11 +215,6 @@ impl Server {
     /// How many connections are open.
     pub fn connections(&self) -> usize {
         self.state.connections.load(Ordering::Relaxed)
-    }
-
-    /// Makes it refuse `Ranges/Read`, as released servers do.
-    pub fn refuse_reads(&self) {
-        self.state.lacks_reads.store(true, Ordering::Relaxed);
     }
 
     /// What the last `Ranges/Read` began with.
@@ -480,9 +473,9 @@ impl Map for Handler {
     async fn scan(
         &self,
         _: RequestContext,
-        scan: ServiceRequest<'_, ScanRequest>,
+        _: ServiceRequest<'_, ScanRequest>,
     ) -> ServiceResult<ServiceStream<ScanResponse>> {
-        self.pages(&scan.to_owned_message())
+        Err(ConnectError::unimplemented("the client does not use it"))
     }
 
     async fn scan_page(
@@ -644,7 +637,8 @@ impl Cluster for Handler {
         _: RequestContext,
         _: ServiceRequest<'_, BackupRequest>,
     ) -> ServiceResult<ServiceStream<BackupResponse>> {
-        Err(ConnectError::unimplemented("backups are tested in `raftmap`, with a real server"))
+        let only = BackupResponse { part: "file".into(), bytes_expected: 4 };
+        connectrpc::Response::stream_ok(stream::iter([Ok(only)]))
     }
 }
 
@@ -656,9 +650,6 @@ impl Ranges for Handler {
         _: RequestContext,
         mut requests: InboundStream<ReadRequest>,
     ) -> ServiceResult<ServiceStream<ScanResponse>> {
-        if self.state.lacks_reads.load(Ordering::Relaxed) {
-            return Err(ConnectError::unimplemented("unknown call"));
-        }
         let first = requests.next().await.unwrap()?.to_owned_message();
         self.state.first_page_bytes.store(first.page_bytes, Ordering::Relaxed);
         tokio::spawn(requests.count());
@@ -670,6 +661,6 @@ impl Ranges for Handler {
         _: RequestContext,
         _: ServiceRequest<'_, CountRequest>,
     ) -> ServiceResult<ServiceStream<CountResponse>> {
-        Err(ConnectError::unimplemented("unknown call"))
+        Err(ConnectError::unimplemented("counts are tested with a real server"))
     }
 }

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use bcrypt::Version;
 use bytes::Bytes;
 use data_encoding::BASE64;
-use raftmap::api::{Code, Failure};
-use raftmap::state::{Records, RecordsChange};
 use raftmap_etcd_proto::authpb::permission::Type;
 use raftmap_etcd_proto::authpb::{Permission, User};
 use raftmap_etcd_proto::etcdserverpb::{
     AuthEnableResponse, AuthRoleGetRequest, AuthRoleGetResponse, AuthRoleListResponse, AuthUserAddRequest,
     AuthUserChangePasswordRequest, AuthUserGetRequest, AuthUserGetResponse, AuthUserListResponse,
 };
+use raftmap_node::api::{Code, Failure};
+use raftmap_state::{Records, RecordsChange};
 
 use crate::call::Call;
 use crate::error::{self, Error, Status};

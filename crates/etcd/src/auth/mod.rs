@@ -6,9 +6,9 @@
 pub(crate) mod calls;
 
 use http::HeaderMap;
-use raftmap::api::{Code, Failure};
-use raftmap::users::Token;
 use raftmap_etcd_proto::etcdserverpb::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
+use raftmap_node::api::{Code, Failure};
+use raftmap_node::users::Token;
 
 use crate::call::Call;
 use crate::error::{self, Error};

@@ -2,14 +2,14 @@
 
 use std::time::{Duration, Instant};
 
-use raftmap::api::{Code, Failure, FailureOutcome};
-use raftmap::node::{NodeId, StopCause};
-use raftmap::state::{MemberAddress, Records, RecordsChange};
 use raftmap_etcd_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberRemoveResponse, MemberUpdateRequest,
 };
+use raftmap_node::api::{Code, Failure, FailureOutcome};
+use raftmap_node::node::{NodeId, StopCause};
 use raftmap_raft::ChangeRefusal;
 use raftmap_replica::{MemberCall, Reason};
+use raftmap_state::{MemberAddress, Records, RecordsChange};
 
 use super::members::{self, PEER_URLS};
 use crate::call::Call;

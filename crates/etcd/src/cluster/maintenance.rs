@@ -2,12 +2,12 @@
 
 use std::time::Instant;
 
-use raftmap::node::NodeId;
 use raftmap_etcd_proto::etcdserverpb::alarm_request::AlarmAction;
 use raftmap_etcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, MoveLeaderRequest, MoveLeaderResponse,
     StatusResponse,
 };
+use raftmap_node::node::NodeId;
 use raftmap_replica::ReplicaStatus;
 
 use super::members::{ALARMS, field, is_learner};

@@ -1,13 +1,11 @@
 //! The list of members. Raft says who they are; their names and URLs are [records](Records).
 
-use std::sync::PoisonError;
-
 use http::header;
 use http::request::Parts;
-use raftmap::node::NodeId;
-use raftmap::state::Records;
 use raftmap_etcd_proto::etcdserverpb::{Member, MemberListRequest, MemberListResponse};
+use raftmap_node::node::NodeId;
 use raftmap_replica::ReplicaStatus;
+use raftmap_state::{Records, locked};
 
 use crate::call::Call;
 use crate::error::Error;
@@ -71,7 +69,7 @@ pub(crate) async fn all(shared: &Shared) -> Result<Vec<Member>, Error> {
         };
         let (name, peer_urls, client_urls) = match &shared.kind {
             Kind::Port { urls, .. } => {
-                let mut urls = urls.lock().unwrap_or_else(PoisonError::into_inner);
+                let mut urls = locked(urls);
                 urls.extend(shared.node.etcd_urls());
                 let is_own = id == shared.node.identity().node();
                 let url = urls.get(&id).cloned().or((!is_own).then_some(published_urls)).unwrap_or_default();

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raftmap::ReadAndWrite;
-use raftmap::api::{Call, Failure};
-use raftmap::state::{LEVEL_OF_RECORDS, Records, RecordsChange};
 use raftmap_etcd_proto::etcdserverpb::AlarmType;
+use raftmap_node::Backend;
+use raftmap_node::api::{Call, Failure};
 use raftmap_replica::{ReplicaStatus, StateHealth};
+use raftmap_state::{Records, RecordsChange};
 
 use super::members::{ALARMS, CLIENT_URLS, NAME, PEER_URLS, field};
 use crate::shared::{Kind, Shared};
@@ -38,8 +38,7 @@ pub(super) fn own_alarms(shared: &Shared, status: &ReplicaStatus) -> String {
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut ready = shared.ready.clone();
     while ready.wait_for(|ready| *ready).await.is_ok() {
-        let has_records = shared.node.feature_level() >= LEVEL_OF_RECORDS;
-        if has_records && publish(&shared).await.is_ok() {
+        if publish(&shared).await.is_ok() {
             shared.has_published.send_replace(true);
         }
         let is_starting = matches!(shared.kind, Kind::Program(_)) && !*shared.has_published.borrow();

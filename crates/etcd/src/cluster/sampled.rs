@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics::{counter, gauge, histogram};
-use raftmap::observe::memory_bytes;
+use raftmap_node::observe::memory_bytes;
 use raftmap_replica::ReplicaStatus;
 
 use super::maintenance::quota_bytes;

@@ -10,11 +10,11 @@ use std::time::Instant;
 use buffa::Message;
 use bytes::Bytes;
 use futures::{Stream, stream};
-use raftmap::api::{Code, Failure};
-use raftmap::node::VersionedView;
-use raftmap::state::versioned::Keys;
-use raftmap::state::{KeyRange, MapName};
 use raftmap_etcd_proto::etcdserverpb::SnapshotResponse;
+use raftmap_node::api::{Code, Failure};
+use raftmap_node::node::VersionedView;
+use raftmap_state::versioned::Keys;
+use raftmap_state::{KeyRange, MapName};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -46,17 +46,17 @@ pub(crate) async fn save(
         return Err(Error { status: Status::FailedPrecondition, ..Error::invalid(reason) });
     }
     let busy = |_| Failure::not_applied(Code::Overloaded, "this server is sending another snapshot");
-    let turn = tokio::time::timeout_at(
+    let permit = tokio::time::timeout_at(
         call.node_call().deadline.into(),
         Arc::clone(&call.shared.snapshots).acquire_owned(),
     );
     let waiter = call.shared.snapshot_waiters.subscribe();
-    let turn = turn.await.map_err(busy)?;
+    let permit = permit.await.map_err(busy)?;
     drop(waiter);
     let view = call.view(false).await?;
     let ((sender, pieces), call, runtime) = (mpsc::channel(1), Arc::clone(call), Handle::current());
     let writer = tokio::task::spawn_blocking(move || {
-        let _turn = turn;
+        let _permit = permit;
         let opened = Instant::now();
         let check = || match opened.elapsed() < call.shared.backup_time_max && !sender.is_closed() {
             true => call.check_admin(),

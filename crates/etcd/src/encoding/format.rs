@@ -3,8 +3,8 @@
 use buffa::{EnumValue, Enumeration, MessageName};
 use bytes::{BufMut, Bytes};
 use http::{HeaderMap, HeaderValue, header};
-use raftmap::state::versioned::KeyValue;
 use raftmap_etcd_proto::mvccpb;
+use raftmap_state::versioned::KeyValue;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::Value;

@@ -1,9 +1,10 @@
 //! Encodes the keys and values of a response, in two passes if they are many; see [`crate::wire::Document`].
 
 use bytes::Bytes;
-use raftmap::node::VersionedView;
-use raftmap::state::versioned::{KeyValue, Rows, Selection};
-use raftmap::state::{DiskEngine, StateError};
+use raftmap_node::node::VersionedView;
+use raftmap_state::StateError;
+use raftmap_state::versioned::{KeyValue, Rows, Selection};
+use raftmap_state_disk::DiskEngine;
 
 use super::format::{Field, Format, Message, key_value, put_json};
 use crate::error::{self, Error};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use raftmap::state::versioned::Request;
-use raftmap::users::MapRights;
 use raftmap_etcd_proto::etcdserverpb::{CompactionRequest, CompactionResponse, DefragmentResponse};
+use raftmap_node::users::MapRights;
+use raftmap_state::versioned::Request;
 
 use crate::call::Call;
 use crate::error::Error;

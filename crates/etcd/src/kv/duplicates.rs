@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 
-use raftmap::state::versioned::Keys;
+use raftmap_state::versioned::Keys;
 
 use super::operation::{Operation, Txn};
 use crate::error::{self, Error};

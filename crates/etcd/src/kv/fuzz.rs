@@ -1,15 +1,14 @@
 //! Decodes and checks arbitrary input as the port does, for `raftmap-fuzz`.
 
 use bytes::Bytes;
-use raftmap::state::validate::RequestLimits;
-use raftmap::state::versioned::Request;
+use raftmap_state::validate::RequestLimits;
+use raftmap_state::versioned::Request;
 
 use super::{Operation, duplicates};
 use crate::encoding::format::Format;
 use crate::error::Error;
 
 /// The request for the state machine, if the port accepts `bytes`. The first byte selects the format and the method.
-#[doc(hidden)]
 pub fn fuzz_request(bytes: &[u8]) -> Option<Request> {
     let (kind, message) = bytes.split_first()?;
     let format = if kind & 1 == 0 { Format::Grpc } else { Format::Json };

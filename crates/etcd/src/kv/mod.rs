@@ -11,10 +11,10 @@ mod request;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use raftmap::ReadAndWrite;
-use raftmap::api::{Code, Consistency, Failure, ReadOptions};
-use raftmap::node::VersionedView;
-use raftmap::state::versioned::{self, Outcome, Position, Request, TxnOutcome};
+use raftmap_node::Backend;
+use raftmap_node::api::{Code, Consistency, Failure, ReadOptions};
+use raftmap_node::node::VersionedView;
+use raftmap_state::versioned::{self, Outcome, Position, Request, TxnOutcome};
 
 pub(crate) use self::compact::{compact, defragment};
 pub use self::fuzz::fuzz_request;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use raftmap::api::Failure;
-use raftmap::state::validate::RequestLimits;
-use raftmap::state::versioned::{self, Compare, Keys, Put, Query, TxnOutcome};
-use raftmap::users::MapRights;
+use raftmap_node::api::Failure;
+use raftmap_node::users::MapRights;
+use raftmap_state::validate::RequestLimits;
+use raftmap_state::versioned::{self, Compare, Keys, Put, Query, TxnOutcome};
 
 use crate::call::MANY_KEYS;
 use crate::error::{self, Error};

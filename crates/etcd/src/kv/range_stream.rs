@@ -8,11 +8,11 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use futures::{StreamExt, stream};
-use raftmap::ReadAndWrite;
-use raftmap::node::VersionedView;
-use raftmap::state::StateError;
-use raftmap::state::versioned::{KeyValue, Position, Query, Rows};
 use raftmap_etcd_proto::etcdserverpb::{RangeRequest, RangeResponse, RangeStreamResponse};
+use raftmap_node::Backend;
+use raftmap_node::node::VersionedView;
+use raftmap_state::StateError;
+use raftmap_state::versioned::{KeyValue, Position, Query, Rows};
 
 use super::operation::Range;
 use crate::call::{Call, MANY_KEYS};

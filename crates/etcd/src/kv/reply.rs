@@ -1,10 +1,10 @@
 //! Builds the response to an operation from its outcome. Each part reads the map at its own position in the revision,
 //! so it sees the changes of the parts before it, and none of those after it.
 
-use raftmap::node::VersionedView;
-use raftmap::state::StateError;
-use raftmap::state::versioned::{Keys, Position, Query, Rejection, TxnOutcome};
 use raftmap_etcd_proto::etcdserverpb::ResponseHeader;
+use raftmap_node::node::VersionedView;
+use raftmap_state::StateError;
+use raftmap_state::versioned::{Keys, Position, Query, Rejection, TxnOutcome};
 
 use super::operation::{Operation, Range, Txn};
 use crate::counts::Counts;

@@ -3,14 +3,14 @@
 use std::ops::RangeInclusive;
 
 use bytes::Bytes;
-use raftmap::state::KeyRange;
-use raftmap::state::versioned::{Compare, Keys, Operand, Put, Query, Relation, SortBy};
 use raftmap_etcd_proto::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raftmap_etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raftmap_etcd_proto::etcdserverpb::request_op::Request;
 use raftmap_etcd_proto::etcdserverpb::{
     self as pb, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
 };
+use raftmap_state::KeyRange;
+use raftmap_state::versioned::{Compare, Keys, Operand, Put, Query, Relation, SortBy};
 
 use super::operation::{Operation, Range, Txn};
 use crate::encoding::format::known;

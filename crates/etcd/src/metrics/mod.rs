@@ -6,7 +6,7 @@ mod calls;
 use std::sync::OnceLock;
 
 use metrics_exporter_prometheus::{Matcher, PrometheusHandle};
-use raftmap::observe::metrics::{builder, describe};
+use raftmap_node::observe::metrics::{builder, describe};
 use tokio::sync::Mutex;
 
 use self::aliases::WithAliases;
@@ -15,7 +15,7 @@ pub(crate) use self::calls::{CallMeters, Measured};
 /// The recorder is the whole process's, and so is this.
 static HANDLE: OnceLock<PrometheusHandle> = OnceLock::new();
 
-/// Sets up the metrics of this process, in place of [`raftmap::observe::metrics::init`].
+/// Sets up the metrics of this process, in place of [`raftmap_node::observe::metrics::init`].
 ///
 /// # Errors
 /// Fails if metrics were set up before.
@@ -42,7 +42,7 @@ pub fn init_metrics() -> Result<PrometheusHandle, String> {
 /// The page `/metrics`, if [`init_metrics`] has set them up.
 pub(crate) async fn render() -> Option<String> {
     // Anyone may ask, so that must not take more than one core.
-    static TURN: Mutex<()> = Mutex::const_new(());
-    let (handle, turn) = (HANDLE.get()?, TURN.lock().await);
-    tokio::task::spawn_blocking(move || (handle.render(), turn).0).await.ok()
+    static RENDERING: Mutex<()> = Mutex::const_new(());
+    let (handle, guard) = (HANDLE.get()?, RENDERING.lock().await);
+    tokio::task::spawn_blocking(move || (handle.render(), guard).0).await.ok()
 }

@@ -9,18 +9,17 @@ use std::fs::File;
 use std::io::{self, BufReader};
 use std::path::{Path, PathBuf};
 
-use raftmap::backup::init_with_state;
-use raftmap::node::RestoredFrom;
-use raftmap::state::live::{Body, Command};
-use raftmap::state::validate::KEY_BYTES_CEILING;
-use raftmap::state::versioned::{self, Import, KeyValue, REVISION_GAP};
-use raftmap::state::{
-    Answer, DiskEngine, DiskOptions, LEVEL_OF_RECORDS, MapName, RecordsChange, StateMachine, Write,
-    WriteRequest,
-};
 use raftmap_etcd_proto::mvccpb;
 use raftmap_log::Identity;
+use raftmap_node::backup::init_with_state;
+use raftmap_node::node::RestoredFrom;
 use raftmap_raft::{Entry, GroupId, Payload, Term};
+use raftmap_state::validate::KEY_BYTES_CEILING;
+use raftmap_state::versioned::{self, Import, KeyValue, REVISION_GAP};
+use raftmap_state::{
+    Answer, Body, Command, LEVEL_OF_RECORDS, MapName, RecordsChange, StateMachine, Write, WriteRequest,
+};
+use raftmap_state_disk::{DiskEngine, DiskOptions};
 
 use super::found;
 use super::settings::REQUEST_BYTES_MAX;

@@ -16,9 +16,9 @@ use std::io::{self, ErrorKind};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
-use raftmap::node::discard_if_unused;
-use raftmap::stopped::Survivor;
 use raftmap_log::{IDENTITY_FILE, Identity, Log, LogOptions, RealDisk, UNFINISHED_FILE, fence};
+use raftmap_node::node::discard_if_unused;
+use raftmap_node::stopped::Survivor;
 
 use super::convert::{self, BY_SNAPSHOT};
 use super::settings::Settings;
@@ -163,7 +163,7 @@ impl Directory {
     pub(super) fn force_new_cluster(&self, peer_address: &str) -> Result<(), String> {
         let force = || {
             let (state, new) = (self.path.join(NEW_STATE), self.path.join(NEW));
-            let is_copy = raftmap::node::is_etcd_copy(&self.own())?;
+            let is_copy = raftmap_node::node::is_etcd_copy(&self.own())?;
             if let Some(start) = force::run(self.look()?, is_copy, peer_address, &state, &new)? {
                 let kept = format!("{OWN}.before-{start}");
                 self.rename(OWN, &kept)?;

@@ -5,8 +5,8 @@
 use std::io;
 use std::path::Path;
 
-use raftmap::backup::init_with_state;
-use raftmap::stopped::Survivor;
+use raftmap_node::backup::init_with_state;
+use raftmap_node::stopped::Survivor;
 use raftmap_raft::LogIndex;
 
 use super::found;

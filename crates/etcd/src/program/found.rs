@@ -1,8 +1,8 @@
 //! The identities of the initial members of a cluster, with the IDs that etcd would give them.
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
-use raftmap::node::{NodeId, ServerAddresses};
 use raftmap_log::Identity;
+use raftmap_node::node::{NodeId, ServerAddresses};
 
 use super::settings::Initial;
 use crate::url::Url;

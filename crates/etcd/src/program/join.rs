@@ -5,9 +5,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures::FutureExt;
-use raftmap::node::{LOST_MAJORITY, NodeId, PeerReport};
-use raftmap::peers::{DescribeCluster, Security, ask_for_cluster};
 use raftmap_log::Identity;
+use raftmap_node::node::{LOST_MAJORITY, NodeId, PeerReport};
+use raftmap_node::peers::{DescribeCluster, Security, ask_for_cluster};
 use serde::{Deserialize, Serialize};
 
 use super::found::{addresses, incarnation};

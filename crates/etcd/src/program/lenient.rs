@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use raftmap::tls::config::provider;
+use raftmap_node::tls::config::provider;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::verify_tls13_signature_with_raw_key;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};

@@ -5,7 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
 
-use raftmap::front::{Entrance, Listener, Security};
+use raftmap_node::front::{Entrance, Listener, Security};
 use raftmap_os::host;
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 

@@ -4,8 +4,8 @@ use std::fs::{self, File};
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
-use raftmap::backup::is_backup;
 use raftmap_log::{IDENTITY_FILE, UNFINISHED_FILE};
+use raftmap_node::backup::is_backup;
 
 use crate::database::is_database;
 

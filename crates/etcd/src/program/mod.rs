@@ -73,7 +73,7 @@ impl Invocation {
             // Installers read the first line.
             return Ok(Self::Version(format!(
                 "etcd Version: {ETCD_VERSION}\nraftmap Version: {}\n",
-                raftmap::VERSION
+                raftmap_node::VERSION
             )));
         }
         given.add_variables(variables)?;

@@ -7,9 +7,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use raftmap::front::{Admission, ClientPortConfig, HttpPort, Security, SharedPort};
-use raftmap::node::{EtcdTrust, NodeError, StopCause, objection_to_forming};
-use raftmap::{Node, NodeConfig, NodeOptions, ReadAndWrite, peers};
+use raftmap_node::front::{Admission, ClientPortConfig, HttpPort, Security, SharedPort};
+use raftmap_node::node::{EtcdTrust, NodeError, StopCause, objection_to_forming};
+use raftmap_node::{Backend, Node, NodeConfig, NodeOptions, peers};
 
 use super::directory::Directory;
 use super::join::PrepareError;
@@ -86,7 +86,7 @@ impl Prepared {
         let Settings { data_dir, listen, tls, own, .. } = settings;
         tracing::info!(
             name = own.name,
-            raftmap = raftmap::VERSION,
+            raftmap = raftmap_node::VERSION,
             api = ETCD_VERSION,
             "starting in place of etcd"
         );

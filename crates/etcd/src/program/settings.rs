@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use raftmap::NodeConfig;
+use raftmap_node::NodeConfig;
 
 use super::given::Given;
 use super::listen::{self, Listen};
@@ -179,7 +179,7 @@ fn own(given: &Given, listen: &Listen, warnings: &mut Vec<String>) -> Result<Own
         checks_changes: given.text("strict-reconfig-check") != Some("false"),
         txn_operations_max: given.nearest("max-txn-ops", 128, 1..=u32::MAX, warnings)? as usize,
         progress_interval: progress_interval
-            .unwrap_or(Duration::from_secs(600))
+            .unwrap_or(Duration::from_mins(10))
             .max(Duration::from_millis(100)),
         quota_bytes,
         ping_gap_min: given.duration("grpc-keepalive-min-time", "0")?,
@@ -376,14 +376,8 @@ mod tests {
     #[test]
     fn a_retention_counts_hours_or_revisions() {
         let retention = |arguments| of(arguments).map(|settings| settings.retention);
-        assert_eq!(
-            retention("--auto-compaction-retention 8"),
-            Ok(Retention::Time(Duration::from_secs(8 * 3600)))
-        );
-        assert_eq!(
-            retention("--auto-compaction-retention 5m"),
-            Ok(Retention::Time(Duration::from_secs(300)))
-        );
+        assert_eq!(retention("--auto-compaction-retention 8"), Ok(Retention::Time(Duration::from_hours(8))));
+        assert_eq!(retention("--auto-compaction-retention 5m"), Ok(Retention::Time(Duration::from_mins(5))));
         assert_eq!(
             retention("--auto-compaction-retention 8 --auto-compaction-mode Revision"),
             Ok(Retention::Revisions(8))

@@ -7,9 +7,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use http::{HeaderMap, Request, Response};
 use hyper::body::Incoming;
-use raftmap::api::Failure;
-use raftmap::front::{Admission, ClientPortConfig, HttpCall, HttpPort, HttpService, Security};
-use raftmap::state::validate::RequestLimits;
+use raftmap_node::api::Failure;
+use raftmap_node::front::{Admission, ClientPortConfig, HttpCall, HttpPort, HttpService, Security};
+use raftmap_state::validate::RequestLimits;
 use tokio_util::sync::CancellationToken;
 
 use super::listen::Bound;

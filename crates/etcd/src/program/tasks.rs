@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raftmap::api::Call;
-use raftmap::state::versioned::Request;
+use raftmap_node::api::Call;
+use raftmap_state::versioned::Request;
 
 use crate::shared::Shared;
 
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// As in etcd.
-const COMPACT_EVERY: Duration = Duration::from_secs(300);
+const COMPACT_EVERY: Duration = Duration::from_mins(5);
 
 /// Notes since when peers are connected, and logs the sentences about them that scripts for etcd wait for.
 pub(super) async fn watch_peers(shared: Arc<Shared>) {

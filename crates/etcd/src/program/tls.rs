@@ -7,10 +7,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use raftmap::renewed;
-use raftmap::tls::config::{ALPN_H2, ALPN_HTTP1, certificates, private_key, provider};
-use raftmap::tls::renewal::{PeerSettings, ServerSettings, ServerTls};
-use raftmap::{front, peers};
+use raftmap_node::tls::config::{ALPN_H2, ALPN_HTTP1, certificates, private_key, provider};
+use raftmap_node::tls::renewal::{PeerSettings, ServerSettings, ServerTls};
+use raftmap_node::{front, peers, renewed};
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};

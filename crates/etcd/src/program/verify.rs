@@ -8,9 +8,9 @@ use std::sync::{Arc, Once};
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use raftmap::client::Lookup;
-use raftmap::peers::{LOOKUP_WAIT, PeerCheck};
-use raftmap::tls::config::provider;
+use raftmap_client::Lookup;
+use raftmap_node::peers::{LOOKUP_WAIT, PeerCheck};
+use raftmap_node::tls::config::provider;
 use rustls::client::WebPkiServerVerifier;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::{verify_tls12_signature, verify_tls13_signature};
@@ -76,7 +76,7 @@ impl<V> Restricted<V> {
         if !self.revoked.is_empty() && others.iter().chain([leaf]).any(is_revoked) {
             return Err(CertificateError::Revoked);
         }
-        self.allowed.includes(leaf).then_some(()).ok_or(CertificateError::NotValidForName)
+        self.allowed.includes(leaf).ok_or(CertificateError::NotValidForName)
     }
 }
 

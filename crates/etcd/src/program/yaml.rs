@@ -19,7 +19,7 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Given, String> {
     if bytes.len() > BYTES_MAX {
         return Err(format!("a configuration file can have {BYTES_MAX} bytes"));
     }
-    let text = raftmap::text::decode(bytes).map_err(|error| error.to_string())?;
+    let text = raftmap_node::text::decode(bytes).map_err(|error| error.to_string())?;
     let mut reader =
         Reader { parser: Parser::new_from_str(&text), line: 1, anchors: BTreeMap::new(), bytes: 0 };
     let (document, has_more) =
@@ -87,9 +87,7 @@ impl Reader<'_> {
 
     fn count(&mut self, bytes: usize) -> Result<(), String> {
         self.bytes += bytes;
-        (self.bytes <= EXPANDED_BYTES_MAX)
-            .then_some(())
-            .ok_or_else(|| "the file has too many values".to_owned())
+        (self.bytes <= EXPANDED_BYTES_MAX).ok_or_else(|| "the file has too many values".to_owned())
     }
 
     /// Reads the value that begins with `event`.

@@ -10,10 +10,10 @@
 
 use buffa::Message;
 use bytes::Bytes;
-use raftmap::state::{KeyRange, Records, RecordsChange};
-use raftmap::users::{Prefixes, Rights};
 use raftmap_etcd_proto::authpb::permission::Type;
 use raftmap_etcd_proto::authpb::{Permission, Role, User};
+use raftmap_node::users::{Prefixes, Rights};
+use raftmap_state::{KeyRange, Records, RecordsChange};
 
 use crate::error::{self, Error, Status};
 

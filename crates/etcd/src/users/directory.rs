@@ -3,16 +3,16 @@
 use std::collections::HashMap;
 use std::fmt;
 use std::num::NonZeroUsize;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use futures::future::BoxFuture;
-use raftmap::api::{Call, Code, Failure, FailureOutcome, by_deadline};
-use raftmap::front::{Authentication, Directory, Login, UserSource};
-use raftmap::state::Records;
-use raftmap::users::Rights;
-use raftmap::{Node, ReadAndWrite};
+use raftmap_node::api::{Call, Code, Failure, FailureOutcome, by_deadline};
+use raftmap_node::front::{Authentication, Directory, Login, UserSource};
+use raftmap_node::users::Rights;
+use raftmap_node::{Backend, Node, ReadAndWrite};
 use raftmap_raft::LogIndex;
+use raftmap_state::{Records, locked};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::Semaphore;
 
@@ -21,10 +21,6 @@ use super::jwt::JwtKey;
 use super::tokens::Tokens;
 use crate::certificate;
 use crate::error::{self, Error};
-
-/// From this feature level on, the tokens of logins depend on the key of `--auth-token jwt`, so that a new key revokes
-/// them. Older members could not check such tokens.
-const LEVEL_OF_BOUND_TOKENS: u8 = 22;
 
 /// How replicated users log in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,15 +70,15 @@ impl ReplicatedUsers {
         }
     }
 
-    /// Runs slow work on a password, when it is its turn.
+    /// Runs slow work on a password, once it has a permit.
     pub(crate) async fn hash<T: Send + 'static>(
         &self,
         deadline: Instant,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Error> {
-        let turn = async { Ok(Arc::clone(&self.hashing).acquire_owned().await) };
-        let turn = by_deadline(deadline, FailureOutcome::NotApplied, turn).await?;
-        let done = tokio::task::spawn_blocking(move || (work(), turn).0);
+        let permit = async { Ok(Arc::clone(&self.hashing).acquire_owned().await) };
+        let permit = by_deadline(deadline, FailureOutcome::NotApplied, permit).await?;
+        let done = tokio::task::spawn_blocking(move || (work(), permit).0);
         done.await.map_err(|_| error::STOPPED)
     }
 
@@ -90,10 +86,10 @@ impl ReplicatedUsers {
         self.jwt_key.as_ref().is_none_or(|key| key.allows_passwords)
     }
 
-    /// The key that signs the tokens of logins, from the one that the cluster keeps.
+    /// The key that signs the tokens of logins, from the one that the cluster keeps. It depends on the key of
+    /// `--auth-token jwt`, so that a new key revokes them.
     pub(crate) fn token_key(&self, of_cluster: &[u8]) -> Vec<u8> {
-        let bound = self.jwt_key.as_ref().filter(|_| self.node.feature_level() >= LEVEL_OF_BOUND_TOKENS);
-        [of_cluster, bound.map_or(&[], |key| &key.bytes)].concat()
+        [of_cluster, self.jwt_key.as_ref().map_or(&[], |key| &key.bytes)].concat()
     }
 
     fn login_of_own(&self, records: &Records, token: &str) -> Option<Login> {
@@ -110,7 +106,7 @@ impl ReplicatedUsers {
 
     fn user(&self, records: &Records, name: &str) -> Option<(u64, Arc<Rights>)> {
         let (accounts, version) = (Accounts(records), records.version(Records::USERS));
-        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = locked(&self.known);
         if known.version != version {
             *known = Known { version, ..Known::default() };
         }

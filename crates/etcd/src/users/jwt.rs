@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use aws_lc_rs::hmac;
 use aws_lc_rs::signature::{self, ParsedPublicKey, VerificationAlgorithm};
 use data_encoding::BASE64URL_NOPAD;
-use raftmap::tls::config::{private_key, provider};
+use raftmap_node::tls::config::{private_key, provider};
 use serde_json::Value;
 use x509_parser::pem::Pem;
 use x509_parser::prelude::FromDer;

@@ -4,12 +4,13 @@
 //! so that clients which cannot log in again keep working while they are active.
 
 use std::collections::HashMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use aws_lc_rs::hmac;
 use data_encoding::BASE64URL_NOPAD;
-use raftmap::front::Login;
+use raftmap_node::front::Login;
+use raftmap_state::locked;
 
 /// The most tokens whose last use is remembered. Further ones expire by the time at which they were issued.
 const REMEMBERED_MAX: usize = 1 << 16;
@@ -58,7 +59,7 @@ impl Tokens {
     /// Returns whether the token is still valid.
     fn note_use(&self, mac: Vec<u8>, issued_ms: u64, now_ms: u64) -> bool {
         let is_recent = |time_ms: u64| now_ms.saturating_sub(time_ms) < self.ttl_ms;
-        let mut used = self.used_ms.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut used = locked(&self.used_ms);
         if now_ms >= used.sweep_at_ms {
             used.by_mac.retain(|_, used_ms| is_recent(*used_ms));
             used.sweep_at_ms = now_ms.saturating_add(self.ttl_ms / 4);

@@ -1,9 +1,9 @@
 //! Puts events into responses.
 
 use buffa::Message;
-use raftmap::state::versioned::{Event, KeyValue, Page};
 use raftmap_etcd_proto::etcdserverpb::WatchResponse;
 use raftmap_etcd_proto::mvccpb::{self, event::EventType};
+use raftmap_state::versioned::{Event, KeyValue, Page};
 
 use crate::encoding::format::key_value;
 

@@ -14,9 +14,9 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{self, FuturesUnordered};
 use futures::{FutureExt, Stream, StreamExt};
-use raftmap::state::versioned::Page;
 use raftmap_etcd_proto::etcdserverpb::watch_request::RequestUnion;
 use raftmap_etcd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use raftmap_state::versioned::Page;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use self::start::{Refusal, Start, Started, Watch};

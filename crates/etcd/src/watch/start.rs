@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftmap::ReadAndWrite;
-use raftmap::api::{Code, Failure};
-use raftmap::front::EtcdCall;
-use raftmap::node::VersionedWatch;
-use raftmap::state::versioned::{Keys, Watcher};
 use raftmap_etcd_proto::etcdserverpb::WatchCreateRequest;
 use raftmap_etcd_proto::etcdserverpb::watch_create_request::FilterType;
+use raftmap_node::Backend;
+use raftmap_node::api::{Code, Failure};
+use raftmap_node::front::EtcdCall;
+use raftmap_node::node::VersionedWatch;
+use raftmap_state::versioned::{Keys, Watcher};
 use tokio::time::timeout;
 
 use crate::call::Call;

@@ -10,7 +10,7 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use hyper::body::{Body, Frame, SizeHint};
-use raftmap::front::HeldMemory;
+use raftmap_node::front::HeldMemory;
 use serde_json::json;
 
 use crate::encoding::format::{Format, Message};

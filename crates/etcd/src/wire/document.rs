@@ -11,14 +11,14 @@ use std::time::Instant;
 use buffa::encoding::encode_varint;
 use bytes::Bytes;
 use futures::{FutureExt, stream};
-use raftmap::front::HeldMemory;
-use raftmap::node::VersionedView;
-use raftmap::state::DiskEngine;
-use raftmap::state::versioned::Selection;
+use raftmap_node::front::HeldMemory;
+use raftmap_node::node::VersionedView;
+use raftmap_state::versioned::Selection;
+use raftmap_state_disk::DiskEngine;
 use tokio::sync::mpsc;
 
 use super::body::Reply;
-use super::patience::{Holds, check_not_taken, record_end, wait_for_reader};
+use super::stall_timeout::{Holds, check_not_taken, record_end, wait_for_reader};
 use crate::call::Call;
 use crate::encoding::format::{Field, Format, Message, PREFIX_BYTES, put_prefix};
 use crate::encoding::rows::{FirstPass, LongRows, PIECE_BYTES, put_message, put_tag};
@@ -195,7 +195,7 @@ impl Document {
     async fn admit(&mut self, call: &Call) -> Result<(impl Send + use<>, HeldMemory), Error> {
         let sorted = self.long.iter().map(|(_, rows)| rows.selection.sorted_bytes()).sum::<usize>();
         let (of_sorted, memory) = (call.http.memory(), call.http.memory());
-        of_sorted.hold(sorted.min(raftmap::memory::scaled(SORTED_BYTES_MAX)))?;
+        of_sorted.hold(sorted.min(raftmap_node::memory::scaled(SORTED_BYTES_MAX)))?;
         let largest = self.long.iter().map(|(_, rows)| rows.largest_bytes).max();
         let largest = largest.filter(|bytes| *bytes > UNCOUNTED_BYTES_MAX).unwrap_or(0);
         if let Some(Ok(permit)) = call.long_response().now_or_never()

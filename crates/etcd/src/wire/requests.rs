@@ -3,15 +3,16 @@
 //! A task takes them from the connection at once, since HTTP/2 closes a connection on which many small frames wait.
 
 use std::marker::PhantomData;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::{Stream, stream};
 use metrics::Counter;
-use raftmap::api::{Code, Failure};
-use raftmap::front::HeldMemory;
-use raftmap::state::validate::KEY_BYTES_CEILING;
+use raftmap_node::api::{Code, Failure};
+use raftmap_node::front::HeldMemory;
+use raftmap_state::locked;
+use raftmap_state::validate::KEY_BYTES_CEILING;
 use serde::de::IgnoredAny;
 use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
@@ -56,10 +57,6 @@ struct Unread {
 }
 
 impl Inbox {
-    fn unread(&self) -> MutexGuard<'_, Unread> {
-        self.unread.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Counts the unread bytes. Returns whether there is room for more.
     fn count(&self, unread: &Unread) -> bool {
         let bytes = unread.bytes.len();
@@ -70,7 +67,7 @@ impl Inbox {
         let end = loop {
             match source.next().await {
                 Ok(Some(data)) => {
-                    let mut unread = self.unread();
+                    let mut unread = locked(&self.unread);
                     unread.bytes.extend_from_slice(&data);
                     unread.total_bytes += data.len() as u64;
                     received_bytes.increment(data.len() as u64);
@@ -78,11 +75,11 @@ impl Inbox {
                 end => break end.map(drop),
             }
             self.arrived.notify_one();
-            while !self.count(&self.unread()) {
+            while !self.count(&locked(&self.unread)) {
                 tokio::time::sleep(RETRY_INTERVAL).await;
             }
         };
-        self.unread().end = Some(end);
+        locked(&self.unread).end = Some(end);
         self.arrived.notify_one();
     }
 }
@@ -110,7 +107,7 @@ impl<M: Message> Requests<M> {
         let inbox = Arc::clone(&self.inbox);
         loop {
             {
-                let mut unread = inbox.unread();
+                let mut unread = locked(&inbox.unread);
                 let message = self.take_message(&mut unread.bytes)?;
                 if unread.bytes.is_empty() {
                     unread.bytes = BytesMut::new();
@@ -132,7 +129,7 @@ impl<M: Message> Requests<M> {
 
     /// How many bytes of the stream were taken as messages, and how many have arrived.
     pub(crate) fn positions(&self) -> (u64, u64) {
-        let unread = self.inbox.unread();
+        let unread = locked(&self.inbox.unread);
         (unread.total_bytes - unread.bytes.len() as u64, unread.total_bytes)
     }
 

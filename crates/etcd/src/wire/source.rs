@@ -7,8 +7,8 @@ use flate2::read::MultiGzDecoder;
 use http::HeaderMap;
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use raftmap::api::{Code, Failure};
-use raftmap::front::HeldMemory;
+use raftmap_node::api::{Code, Failure};
+use raftmap_node::front::HeldMemory;
 use tokio::sync::mpsc;
 
 use crate::call::Call;

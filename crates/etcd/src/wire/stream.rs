@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
-use raftmap::api::Failure;
-use raftmap::front::HeldMemory;
+use raftmap_node::api::Failure;
+use raftmap_node::front::HeldMemory;
 use serde_json::json;
 use tokio::sync::mpsc::{self, Sender};
 
 use super::body::{PIECE_BYTES_MAX, Reply};
-use super::patience::{Holds, check_not_taken, record_end, wait_for_reader};
+use super::stall_timeout::{Holds, check_not_taken, record_end, wait_for_reader};
 use crate::call::Call;
 use crate::encoding::format::{Format, Message};
 use crate::error::{self, Error};
@@ -49,7 +49,11 @@ impl MessageMemory {
     }
 
     pub(crate) fn counted(bytes: usize) -> usize {
-        if bytes <= UNCOUNTED_BYTES_MAX { 0 } else { bytes.min(raftmap::memory::scaled(COUNTED_BYTES_MAX)) }
+        if bytes <= UNCOUNTED_BYTES_MAX {
+            0
+        } else {
+            bytes.min(raftmap_node::memory::scaled(COUNTED_BYTES_MAX))
+        }
     }
 }
 

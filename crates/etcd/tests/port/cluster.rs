@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use raftmap::front::{Admission, ClientPortConfig, Security};
-use raftmap::state::LEVEL;
-use raftmap::users::{Token, Users};
-use raftmap::{Node, NodeConfig, ReadAndWrite};
 use raftmap_etcd::EtcdPort;
+use raftmap_node::front::{Admission, ClientPortConfig, Security};
+use raftmap_node::users::{Token, Users};
+use raftmap_node::{Backend, Node, NodeConfig, ReadAndWrite};
+use raftmap_state::LEVEL;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::watch;

@@ -11,9 +11,9 @@ mod lists;
 mod locks;
 mod slow_readers;
 mod stalls;
-#[path = "../../../raftmap/tests/embedded/start.rs"]
+#[path = "../../../node/tests/embedded/start.rs"]
 mod start;
 mod stops;
-#[path = "../../../raftmap/tests/embedded/wait.rs"]
+#[path = "../../../node/tests/embedded/wait.rs"]
 mod support;
 mod watches;

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use raftmap::front::ClientPortConfig;
 use raftmap_etcd_stubs::etcdserverpb::request_op::Request;
 use raftmap_etcd_stubs::etcdserverpb::watch_create_request::FilterType;
 use raftmap_etcd_stubs::etcdserverpb::watch_request::RequestUnion;
@@ -10,6 +9,7 @@ use raftmap_etcd_stubs::etcdserverpb::{
     DeleteRangeRequest, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest,
 };
 use raftmap_etcd_stubs::mvccpb::event::EventType;
+use raftmap_node::front::ClientPortConfig;
 
 use crate::client::{bytes, end_of, put, watch_prefix};
 use crate::cluster::{one_server, one_server_with, port_config};

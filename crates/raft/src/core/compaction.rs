@@ -66,7 +66,7 @@ impl Core {
         }
     }
 
-    /// Requests a snapshot from each other node in turn when there is no leader: this node may be the only one that
+    /// Requests a snapshot from the other nodes, round-robin, when there is no leader: this node may be the only one that
     /// could win an election, if only it had a state machine. Any node's state will do, since applied entries are
     /// committed.
     pub(crate) fn request_snapshot_from_any(&mut self) {

@@ -1,9 +1,10 @@
-//! The repair of damaged followers (docs/raft.md, "Damaged disks").
+//! The repair of damaged followers (docs/raft.md, "Damaged disks"). A damaged node may have forgotten acknowledgements,
+//! and on an old disk also its term and its vote.
 //!
-//! A damaged node may have forgotten acknowledgements, and on an old disk also its term and its vote. It counts again
-//! once it has a *repair entry*: one that the leader appended after it learned of the damage, and committed without
-//! that node. This entry follows all that the node may have acknowledged. And a candidate that it voted for lacks the
-//! entry, so a member of every quorum refuses that candidate.
+//! **Invariant:** a damaged node counts again only once it has a *repair entry*: an entry that the leader appended
+//! after it learned of the damage, and committed without that node. This entry follows all that the node may have
+//! acknowledged. A candidate that got its forgotten vote lacks the entry, so some member of every quorum refuses that
+//! candidate.
 //!
 //! A round of heartbeats would not do. For example, n1 leads five voters, and n2 votes for n5 and forgets it. n3 and n4
 //! confirm n1, which then commits an entry with n2 and n3. A late vote of n4 elects n5 without that entry.

@@ -3,10 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raftmap_raft::live::{Body, Message};
 use raftmap_raft::{
-    Action, AppendResult, Ctx, Entry, Event, LogIndex, LogPosition, Membership, NodeId, Outcome, Payload,
-    StateId, Term, Write,
+    Action, AppendResult, Body, Ctx, Entry, Event, LogIndex, LogPosition, Membership, Message, NodeId,
+    Outcome, Payload, StateId, Term, Write,
 };
 
 use super::node::Node;

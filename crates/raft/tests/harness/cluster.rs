@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use raftmap_raft::live::Message;
-use raftmap_raft::{Action, Config, Ctx, FetchPurpose, Input, LogIndex, NodeId, Snapshot, StateId, Status};
+use raftmap_raft::{
+    Action, Config, Ctx, FetchPurpose, Input, LogIndex, Message, NodeId, Snapshot, StateId, Status,
+};
 
 use super::checks::Checks;
 use super::draw::{self, Trace};

@@ -2,11 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use raftmap_raft::live::{Body, Message};
 use raftmap_raft::{
-    Action, Append, AppendReply, AppendResult, Base, ChangeRefusal, Conflict, DamageId, Entry, Event,
-    FailReason, FetchPurpose, HardState, HeartbeatReply, LogIndex, LogPosition, Membership, NodeId, Outcome,
-    Payload, Status, StepDownReason, TransferFailure, Write,
+    Action, Append, AppendReply, AppendResult, Base, Body, ChangeRefusal, Conflict, DamageId, Entry, Event,
+    FailReason, FetchPurpose, HardState, HeartbeatReply, LogIndex, LogPosition, Membership, Message, NodeId,
+    Outcome, Payload, Status, StepDownReason, TransferFailure, Write,
 };
 
 /// Printed lines, which are kept only if `on` is set.

@@ -5,9 +5,9 @@ use std::error::Error;
 
 use bytes::Bytes;
 use goldenscript::{Context, Runner};
-use raftmap_raft::live::{Body, Message};
 use raftmap_raft::{
-    Append, Config, Entry, HardState, Input, LogIndex, LogPosition, NodeId, Payload, Term, Write, WriteId,
+    Append, Body, Config, Entry, HardState, Input, LogIndex, LogPosition, Message, NodeId, Payload, Term,
+    Write, WriteId,
 };
 
 use super::commands::Command;

@@ -1,8 +1,10 @@
 //! Labels: numbers that put long members in order if their scores and their first bytes are the same.
 //!
-//! A new label lies between those of its neighbors. Always taking the middle would use up a bit for each member that
-//! is added in order, as jobs with a counter or a time are. So the nth label of such a streak takes only an nth of the
-//! free range, and a million of them use up 20 bits.
+//! **Invariant:** a new label lies between those of its neighbors, so labels sort as their members do.
+//!
+//! Always taking the middle would use up a bit for each member that is added in order, as jobs with a counter or a time
+//! are. So from the second label of such a *streak* on, the nth one takes only an nth of the free range. If labels went
+//! from 0 to 1,200, four ascending members would get 600, 900, 1,000 and 1,050. A million of them use up 20 of the 128 bits.
 //!
 //! Jobs often have the same score and a long common prefix. With a digest in place of the label, each pop or rank would
 //! have to read and sort all of them.

@@ -6,7 +6,7 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use raftmap_state::redis::header::{self, Hidden};
-use raftmap_state::redis::kind::{DUE_NOW, Forms, Kind, Layout, Type};
+use raftmap_state::redis::kind::{DUE_NOW, Kind, Layout, Type};
 use raftmap_state::redis::row::ITEMS;
 use raftmap_state::redis::score::{position, score_at};
 
@@ -17,8 +17,6 @@ use crate::source::Pairs;
 const END: &[u8] = &[ITEMS + 1];
 /// A cursor has the highest bits of a digest: few enough for any client, and for Lua's fourteen digits.
 const CURSOR_BITS: u32 = 28;
-/// Up to release 0.4.0, it had this many. Such a cursor is larger, unless two digests begin with 24 zeros.
-const EARLIER_CURSOR_BITS: u32 = 52;
 /// In the row of a long member, this replaces the length of the name.
 const LONG: u32 = u32::MAX;
 
@@ -31,8 +29,7 @@ pub(super) struct Large {
     /// Of a sorted set: its order, and the removed ranges that still have rows, in that order.
     pub(super) ranks: Ranks,
     pub(super) hidden: Vec<Hidden>,
-    /// Of a sorted set: whether all servers know [long members](super::members), and whether it has ever had one.
-    pub(super) may_add_long: bool,
+    /// Of a sorted set: whether it has ever had a [long member](super::members).
     pub(super) has_long: bool,
 }
 
@@ -93,20 +90,10 @@ impl Element {
 }
 
 impl Large {
-    pub(super) fn new(forms: Forms) -> Self {
-        Self { may_add_long: forms == Forms::All, ..Self::default() }
-    }
-
     /// Decodes the value of a key.
-    pub(super) fn decode(
-        kind: Kind,
-        layout: Layout,
-        value: &Bytes,
-        rows: Rows,
-        forms: Forms,
-    ) -> Option<Self> {
+    pub(super) fn decode(kind: Kind, layout: Layout, value: &Bytes, rows: Rows) -> Option<Self> {
         let has_long = layout == Layout::Unlimited;
-        let mut large = Self { len: header::len(value)?, rows, has_long, ..Self::new(forms) };
+        let mut large = Self { len: header::len(value)?, rows, has_long, ..Self::default() };
         if layout.is_extended() {
             match kind {
                 Kind::Hash => large.expiring = header::expiring_fields(value)?,
@@ -209,8 +196,7 @@ impl Large {
     /// About `count` elements from a cursor on, and the next cursor; 0 at the end. Only a single element can exceed
     /// `bytes_max`.
     pub(super) fn page(&self, cursor: u64, count: usize, bytes_max: usize) -> (u64, Vec<(Bytes, Bytes)>) {
-        let bits = if cursor < 1 << CURSOR_BITS { CURSOR_BITS } else { EARLIER_CURSOR_BITS };
-        let Some(first) = u128::from(cursor).checked_mul(1 << (u128::BITS - bits)) else {
+        let Some(first) = u128::from(cursor).checked_mul(1 << (u128::BITS - CURSOR_BITS)) else {
             return (0, Vec::new());
         };
         let (mut elements, mut bytes, mut last) = (Vec::new(), 0, None);

@@ -1,8 +1,14 @@
 //! Adds, moves and finds the members of a large sorted set.
 //!
-//! The position of a short member is its score and the member itself. A *long* member is stored once, in a row of its
-//! own. Its position is a *stem*, which is its score and its first bytes, and then a [`Label`]. The labels of a stem are in
-//! the order of their members, so only adding a member and finding a lexical bound compare long members.
+//! **Invariant:** the positions of members sort as Redis sorts the members: by score, then by their bytes.
+//!
+//! | member | its position |
+//! |---|---|
+//! | *short:* up to 128 bytes | the score, and the member |
+//! | *long:* stored once, in a row of its own | a *stem* (the score and the first 128 bytes), and a [`Label`] |
+//!
+//! For example, two jobs of 5,000 bytes have the same score, and differ only at their ends. They share a stem, and the
+//! lesser one gets the lesser label. So only adding a member and finding a lexical bound must compare long members.
 //!
 //! Earlier versions stored members of up to 16 KiB like short ones. Their remaining bytes cannot be compared with labels.
 //! So where a stem has such members, new ones are stored likewise, and longer ones get a stem of 16 KiB.
@@ -20,6 +26,12 @@ use super::rows::after;
 const SHORT_BYTES_MAX: usize = 128;
 /// If no label is free, at least this many members on each side get new ones.
 const SPREAD_MIN: usize = 32;
+
+#[cfg(test)]
+thread_local! {
+    /// Lets a test create old data, in which members of up to 16 KiB are stored like short ones.
+    pub(crate) static STORES_OLD_MEMBERS: std::cell::Cell<bool> = const { std::cell::Cell::new(false) };
+}
 
 /// Where a member belongs.
 enum Place {
@@ -74,7 +86,11 @@ impl Large {
         let stem = position(score, &member[..SHORT_BYTES_MAX]);
         let first = self.ranks.levels.links(&self.rows, (&after(&stem), &end_of(&stem)), false).next();
         match first {
-            None if self.may_add_long => Place::Long { stem, lower: None, upper: None },
+            #[cfg(test)]
+            None if STORES_OLD_MEMBERS.get() && member.len() <= SORTED_MEMBER_BYTES_MAX => {
+                Place::Short(position(score, member))
+            }
+            None => Place::Long { stem, lower: None, upper: None },
             Some((first, link)) if !link.is_empty() && first.len() < SORTED_MEMBER_BYTES_MAX => {
                 self.search(stem, member)
             }

@@ -27,17 +27,16 @@ mod structure;
 use bytes::Bytes;
 use indexmap::IndexMap;
 pub(crate) use raftmap_state::redis::header::due_ms;
-pub use raftmap_state::redis::kind::Type;
-pub(crate) use raftmap_state::redis::kind::{Forms, HEADER_BYTES};
-pub use raftmap_state::redis::kind::{Kind, needs_large_writes, needs_queues};
+pub(crate) use raftmap_state::redis::kind::HEADER_BYTES;
+pub use raftmap_state::redis::kind::{Kind, Type};
 use raftmap_state::redis::kind::{Layout, parse_header};
 use raftmap_state::redis::score::position;
-pub use raftmap_state::redis::score::{SORTED_MEMBER_BYTES_MAX, encode_score};
-pub(crate) use raftmap_state::redis::score::{after_score, decode_score};
-use raftmap_state::{ElementChanges, WHOLE_HASH_BYTES_MAX};
+pub(crate) use raftmap_state::redis::score::{after_score, decode_score, encode_score};
 
 use self::large::{Large, digest_of};
 pub use self::list::List;
+#[cfg(test)]
+pub(crate) use self::members::STORES_OLD_MEMBERS;
 pub(crate) use self::ranks::{LAST_POSITION, Ranks, SharedRanks};
 pub(crate) use self::rows::Encoded;
 use self::rows::{Rows, Stored};
@@ -63,7 +62,6 @@ const LENGTHS_BYTES: usize = 2 * LENGTH_BYTES;
 pub(crate) struct Collection {
     kind: Kind,
     form: Form,
-    forms: Forms,
     /// Whether an element has changed since [`Structure::take_is_changed`].
     is_changed: bool,
 }
@@ -81,12 +79,12 @@ struct Small {
 }
 
 impl Collection {
-    pub(crate) fn new(kind: Kind, forms: Forms) -> Self {
-        Self { kind, form: Form::Small(Small::default()), forms, is_changed: false }
+    pub(crate) fn new(kind: Kind) -> Self {
+        Self { kind, form: Form::Small(Small::default()), is_changed: false }
     }
 
     /// Decodes the value of a key.
-    fn decode(value: &Bytes, stored: Stored<'_>, forms: Forms) -> Result<Self, Refusal> {
+    fn decode(value: &Bytes, stored: Stored<'_>) -> Result<Self, Refusal> {
         let Some((Type::Collection(kind), layout)) = parse_header(value) else { return Err(WRONG_TYPE) };
         let mut rest = value.slice(HEADER_BYTES..);
         let form = match layout {
@@ -99,10 +97,10 @@ impl Collection {
                 Form::Small(small)
             }
             _ => Form::Large(
-                Large::decode(kind, layout, value, Rows::stored(stored)?, forms).ok_or(WRONG_TYPE)?.into(),
+                Large::decode(kind, layout, value, Rows::stored(stored)?).ok_or(WRONG_TYPE)?.into(),
             ),
         };
-        Ok(Self { form, ..Self::new(kind, forms) })
+        Ok(Self { form, ..Self::new(kind) })
     }
 
     /// Encodes the collection; of a large one, only the rows that have changed since the last call.
@@ -221,14 +219,14 @@ impl Collection {
                 && small.bytes > SMALL_JOB_BYTES_MAX
                 && small.elements.iter().any(|(name, value)| name.len().max(value.len()) > ORDERED_BYTES_MAX)
         };
-        if (self.forms >= Forms::Rows && is_large) || (self.forms == Forms::All && is_job()) {
+        if is_large || is_job() {
             self.convert();
         }
     }
 
     fn convert(&mut self) {
         if let Form::Small(small) = &self.form {
-            let mut large = Large::new(self.forms);
+            let mut large = Large::default();
             for (name, value) in &small.elements {
                 large.change(self.kind, name, |_| Some(value.clone()));
             }
@@ -281,37 +279,4 @@ impl Small {
 /// The number of members of a small sorted set before a position.
 fn small_rank(members: &IndexMap<Bytes, Bytes>, position: &[u8]) -> usize {
     members.partition_point(|member, score| score.iter().chain(member).lt(position))
-}
-
-/// Encodes a collection as the Redis port stores it, for imports: the value of its key and, if it is large, the changes
-/// that set all its elements. The values of a set must be empty, and those of a sorted set come from [`encode_score`].
-///
-/// A hash that fits in 1 MiB is one value, which servers of earlier versions can store. Its next change converts it.
-///
-/// # Panics
-/// If a member of a sorted set is longer than [`SORTED_MEMBER_BYTES_MAX`].
-pub fn encode_collection(
-    kind: Kind,
-    elements: impl IntoIterator<Item = (Bytes, Bytes)>,
-) -> (Bytes, Option<ElementChanges>) {
-    let mut collection = Collection::new(kind, if kind == Kind::Hash { Forms::Inline } else { Forms::Rows });
-    for (name, value) in elements {
-        assert!(kind != Kind::SortedSet || name.len() <= SORTED_MEMBER_BYTES_MAX, "the member is too long");
-        collection.set(name, value);
-    }
-    if matches!(&collection.form, Form::Small(small) if HEADER_BYTES + small.bytes > WHOLE_HASH_BYTES_MAX) {
-        collection.forms = Forms::Rows;
-        collection.convert_if_large();
-    }
-    collection.encode().into_parts()
-}
-
-/// Encodes a hash with these fields as one value, whatever its size.
-#[deprecated(note = "use `encode_collection`, which also encodes hashes that are too large for one value")]
-pub fn hash_of(fields: impl IntoIterator<Item = (Bytes, Bytes)>) -> Bytes {
-    let mut hash = Collection::new(Kind::Hash, Forms::Inline);
-    for (field, value) in fields {
-        hash.set(field, value);
-    }
-    hash.encode().into_parts().0
 }

@@ -4,15 +4,15 @@ use bytes::{Buf, Bytes};
 use raftmap_state::redis::header::{self, due_ms};
 use raftmap_state::redis::kind::{HEADER_BYTES, Kind, Layout, Type, parse_header};
 use raftmap_state::redis::row::{BY_FIELD, BY_TIME, ITEMS};
-use raftmap_state::{DiskEngine, ElementView, ElementsId, MapName, Reader, Record, StateError};
+use raftmap_state::{ElementView, ElementsId, Engine, MapName, Reader, Record, StateError};
 
 use super::field_expiry::{field_row, time_row};
 use super::large::{Element, digest_in, digest_of, row_name};
 use crate::codec::{take_bytes, take_u64};
 
 /// The earlier state. It sees the later one piece by piece, and keeps none of it.
-pub struct SavedHash {
-    view: ElementView<DiskEngine>,
+pub struct SavedHash<E: Engine> {
+    view: ElementView<E>,
     elements: ElementsId,
     now_ms: u64,
     /// The number of fields whose time has not passed, and how many of them the later state has.
@@ -22,14 +22,14 @@ pub struct SavedHash {
     has_expiring_fields: bool,
 }
 
-impl SavedHash {
+impl<E: Engine> SavedHash<E> {
     /// `None` if comparing bytes is enough: unless the record is the header of a hash, and has expiring fields or
     /// another layout than the `later` one.
     ///
     /// # Errors
     /// If the state cannot be read.
     pub fn of(
-        state: &Reader<DiskEngine>,
+        state: &Reader<E>,
         map: &MapName,
         Record { key, value, .. }: &Record,
         later: Option<&Record>,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftmap_state::ElementChanges;
-use raftmap_state::redis::kind::{Forms, Type};
+use raftmap_state::redis::kind::Type;
 
 use super::list::List;
 use super::rows::{Encoded, Rows, Stored};
@@ -21,10 +21,10 @@ pub(crate) enum Structure {
 }
 
 impl Structure {
-    pub(crate) fn decode(value: &Bytes, stored: Stored<'_>, forms: Forms) -> Result<Self, Refusal> {
+    pub(crate) fn decode(value: &Bytes, stored: Stored<'_>) -> Result<Self, Refusal> {
         match Type::of(value) {
             Type::String => Err(WRONG_TYPE),
-            Type::Collection(_) => Collection::decode(value, stored, forms).map(Self::Collection),
+            Type::Collection(_) => Collection::decode(value, stored).map(Self::Collection),
             Type::List => List::decode(value, stored).map(Self::List),
             Type::Stream => Stream::decode(value, stored).map(Self::Stream),
         }
@@ -160,7 +160,7 @@ impl Structure {
     ) -> Result<Self, Refusal> {
         Ok(match self {
             Self::Collection(all) => {
-                let mut copy = Collection::new(all.kind, all.forms);
+                let mut copy = Collection::new(all.kind);
                 for (name, value) in all.iter() {
                     reserve(name.len() + value.len())?;
                     copy.set(name.clone(), value);

@@ -1,7 +1,6 @@
 //! What a command is: its properties, and how it runs.
 
 use bytes::Bytes;
-use raftmap_state::{LEVEL_OF_CLAIMS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_TURNS};
 
 use super::connection::ConnectionCommand;
 use super::key_positions::Keys;
@@ -48,20 +47,6 @@ impl Command {
     #[inline]
     pub fn publishes(&self) -> bool {
         matches!(self.name, "publish" | "spublish")
-    }
-
-    /// The feature level from which all servers know it, unless all that take forwarded commands do. An older leader
-    /// would close its link to a follower that forwards it.
-    #[inline]
-    pub fn level(&self) -> Option<u8> {
-        match self.name {
-            "bitcount" | "bitop" | "bitpos" | "pfadd" | "pfcount" | "pfmerge" | "spublish" => {
-                Some(LEVEL_OF_LARGE_WRITES)
-            }
-            "dump" | "restore" | "restore-asking" => Some(LEVEL_OF_TURNS),
-            "sort" | "sort_ro" => Some(LEVEL_OF_CLAIMS),
-            _ => None,
-        }
     }
 
     /// Whether it may change keys with these arguments. `SORT` without `STORE` does not.

@@ -1,4 +1,20 @@
-//! `COMMAND`. Clients in cluster mode find the keys of a request by it, so it is derived from the table that runs them.
+//! The replies of `COMMAND`, by which clients in cluster mode find the keys of a request.
+//!
+//! **Invariant:** the described keys are those that the server finds when it runs the command, because both come from
+//! [`COMMANDS`]. [`Command::described_keys`] has the exceptions.
+//!
+//! | command | arity | first key | last key | step | so the keys are |
+//! |---|---|---|---|---|---|
+//! | `GET a` | 2 | 1 | 1 | 1 | `a` |
+//! | `MSET a 1 b 2` | -3 | 1 | -1 | 2 | `a`, `b` |
+//! | `EVAL script 2 a b x` | -3 | 0 | 0 | 0 | `a`, `b` |
+//!
+//! Position 0 is the name of the command, and -1 is its last word. An arity of -3 means at least three words. The keys of
+//! `EVAL` have no fixed positions, so it has the flag `movablekeys`. A client then follows the key specifications, or
+//! asks `COMMAND GETKEYS`.
+//!
+//! A *container*, such as `XINFO`, cannot run without a subcommand. It has no flags and no keys, but the description of
+//! each subcommand does: `xinfo|stream` has its key at position 2.
 
 use bytes::Bytes;
 
@@ -35,30 +51,34 @@ pub fn describe(words: &[Bytes]) -> Outcome {
     }
 }
 
-/// A name may be that of a subcommand: `xinfo|stream`.
+/// Describes a command, or a subcommand such as `xinfo|stream`. The reply is null if the name is unknown.
 fn description_of(name: &[u8]) -> Reply {
     let mut parts = name.splitn(2, |byte| *byte == b'|');
     let found = parts.next().and_then(named).and_then(|command| match parts.next() {
         None => Some(command.description()),
-        Some(name) => command.subcommand(name).map(|it| command.description_of(it)),
+        Some(name) => command.subcommand(name).map(|it| command.describe_subcommand(it)),
     });
     found.unwrap_or(Reply::Null)
 }
 
+/// `COMMAND LIST`: the names of the commands and subcommands that match a pattern.
 fn names_like(pattern: &[u8]) -> Reply {
     let names = COMMANDS.iter().flat_map(|command| {
         std::iter::once(command.name.to_owned())
-            .chain(subcommands(command.name).map(|it| command.name_of(it)))
+            .chain(subcommands(command.name).map(|it| command.subcommand_name(it)))
     });
     let pattern = pattern.to_ascii_lowercase();
     Reply::Array(names.filter(|name| matches(&pattern, name.as_bytes())).map(Reply::text).collect())
 }
 
+/// `COMMAND GETKEYS`: the keys of a request.
 fn keys_of(request: &[Bytes]) -> Outcome {
     const UNKNOWN: Refusal = Refusal::new("ERR Invalid command specified");
     let (command, words) = (named(&request[0]).ok_or(UNKNOWN)?, &request[1..]);
     let (arity, keys) = match words.first().filter(|_| command.is_container()) {
-        Some(name) => command.subcommand(name).map(|it| (it.arity, command.keys_of(it))).ok_or(UNKNOWN)?,
+        Some(name) => {
+            command.subcommand(name).map(|it| (it.arity, command.subcommand_keys(it))).ok_or(UNKNOWN)?
+        }
         None => (command.arity, command.described_keys()),
     };
     if keys == Keys::None || command.names_channels() {
@@ -74,8 +94,8 @@ fn keys_of(request: &[Bytes]) -> Outcome {
     Ok(Reply::Array(keys))
 }
 
-/// The ten fields of Redis 7. There are no categories, since rights are given for keys, and no tips, since there is
-/// one shard.
+/// The ten fields of Redis 7: name, arity, flags, three key positions, ACL categories, tips, key specifications and
+/// subcommands. The categories are empty, because rights are given for keys. So are the tips, because there is one shard.
 fn description(name: String, arity: i64, flags: &[&'static str], keys: Keys, parts: Vec<Reply>) -> Reply {
     let status = |flag: &&'static str| Reply::Status((*flag).into());
     let mut fields =
@@ -86,11 +106,13 @@ fn description(name: String, arity: i64, flags: &[&'static str], keys: Keys, par
         _ if flags.contains(&"readonly") => "RO",
         _ => "RW",
     };
-    fields.extend([Vec::new(), Vec::new(), keys.specifications(access), parts].map(Reply::Array));
+    let (categories, tips) = (Vec::new(), Vec::new());
+    fields.extend([categories, tips, keys.specifications(access), parts].map(Reply::Array));
     Reply::Array(fields)
 }
 
 impl Command {
+    /// Whether the connection runs this command itself, without a draft, and `test` accepts it.
     fn is(&self, test: impl FnOnce(Of) -> bool) -> bool {
         matches!(self.run, Run::Connection(of) if test(of))
     }
@@ -99,7 +121,7 @@ impl Command {
         self.is(Of::is_script)
     }
 
-    /// Whether it is nothing without a subcommand. Then only those have flags and keys.
+    /// Whether the command needs a subcommand. `COMMAND` has subcommands, but also runs without one.
     fn is_container(&self) -> bool {
         subcommands(self.name).next().is_some() && !self.is(|of| of == Of::Command)
     }
@@ -108,12 +130,13 @@ impl Command {
         subcommands(self.name).find(|it| is(name, it.name()))
     }
 
-    fn name_of(&self, subcommand: &Subcommand) -> String {
+    fn subcommand_name(&self, subcommand: &Subcommand) -> String {
         format!("{}|{}", self.name, subcommand.name().to_ascii_lowercase())
     }
 
-    /// The rights of a script are checked for the keys that it uses, and those of a message for its channel. So the
-    /// table differs from what clients route by.
+    /// The keys by which clients route the command. The table has those whose rights are checked, which differ for two
+    /// kinds of commands. A script has no keys there, since each of its commands is checked. `PUBLISH` has its channel
+    /// there, but clients may send it to any server.
     fn described_keys(&self) -> Keys {
         match self.name {
             _ if self.is_script() => Keys::CountedSecond,
@@ -123,7 +146,7 @@ impl Command {
         }
     }
 
-    fn keys_of(&self, subcommand: &Subcommand) -> Keys {
+    fn subcommand_keys(&self, subcommand: &Subcommand) -> Keys {
         if subcommand.is_help() { Keys::None } else { self.keys }
     }
 
@@ -132,12 +155,9 @@ impl Command {
         let uses_keys = matches!(self.run, Run::Draft(_)) && !is_pubsub;
         let only_reads = |of: Of| of.is_listing() || matches!(of, Of::EvalReadOnly | Of::EvalShaReadOnly);
         let runs_unready = self.is(|of| !of.needs_ready_server() && of != Of::Script);
+        let writes_without_keys = self.is(|of| matches!(of, Of::FlushAll | Of::FlushDb | Of::Function));
         let flags = [
-            (
-                "write",
-                (uses_keys && self.writes)
-                    || self.is(|of| matches!(of, Of::FlushAll | Of::FlushDb | Of::Function)),
-            ),
+            ("write", (uses_keys && self.writes) || writes_without_keys),
             ("readonly", (uses_keys && !self.writes) || self.is(only_reads)),
             ("denyoom", self.needs_memory(words)),
             ("pubsub", is_pubsub),
@@ -155,13 +175,20 @@ impl Command {
 
     fn description(&self) -> Reply {
         let flags = if self.is_container() { Vec::new() } else { self.flags(&[]) };
-        let parts = subcommands(self.name).map(|it| self.description_of(it)).collect();
+        let parts = subcommands(self.name).map(|it| self.describe_subcommand(it)).collect();
         description(self.name.to_owned(), self.arity, &flags, self.described_keys(), parts)
     }
 
-    fn description_of(&self, subcommand: &Subcommand) -> Reply {
+    fn describe_subcommand(&self, subcommand: &Subcommand) -> Reply {
         let mut flags = self.flags(&[subcommand.name().into()]);
+        // `HELP` touches no data, so it keeps only the flags that say where it can run.
         flags.retain(|flag| !subcommand.is_help() || ["noscript", "loading", "stale"].contains(flag));
-        description(self.name_of(subcommand), subcommand.arity, &flags, self.keys_of(subcommand), Vec::new())
+        description(
+            self.subcommand_name(subcommand),
+            subcommand.arity,
+            &flags,
+            self.subcommand_keys(subcommand),
+            Vec::new(),
+        )
     }
 }

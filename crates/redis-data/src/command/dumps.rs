@@ -8,7 +8,7 @@ use super::definition::Outcome;
 use super::strings::string;
 use super::words::{bulk, is, number};
 use crate::codec::LENGTH_BYTES;
-use crate::collection::{Kind, Structure, Type};
+use crate::collection::{Structure, Type};
 use crate::draft::{Draft, Expires};
 use crate::dump::Value;
 use crate::dump::payload::{self, PayloadError, Stored};
@@ -156,25 +156,14 @@ fn largest_value(value: &Value) -> usize {
 
 /// Builds any value but a string, without the fields that have expired.
 fn build(draft: &mut Draft, mut value: Value) -> Result<Structure, Refusal> {
-    let kind = value.kind();
-    draft.check_creation(kind)?;
-    match &mut value {
-        Value::Hash(fields) => {
-            if let Some(latest_ms) = fields.iter().filter_map(|(.., time_ms)| *time_ms).max() {
-                if latest_ms > FIELD_TIME_MS_MAX {
-                    return Err(bad_format("the expiry time of a field is out of range"));
-                }
-                draft.check_queues()?;
-            }
-            fields.retain(|(.., time_ms)| time_ms.is_none_or(|time_ms| time_ms > draft.now_ms()));
+    if let Value::Hash(fields) = &mut value {
+        if fields.iter().any(|(.., time_ms)| time_ms.is_some_and(|time_ms| time_ms > FIELD_TIME_MS_MAX)) {
+            return Err(bad_format("the expiry time of a field is out of range"));
         }
-        Value::SortedSet(members) => {
-            members.iter().try_for_each(|(member, _)| draft.check_member(Kind::SortedSet, member))?;
-        }
-        _ => {}
+        fields.retain(|(.., time_ms)| time_ms.is_none_or(|time_ms| time_ms > draft.now_ms()));
     }
     let (elements, _) = value.size();
-    let built = value.into_structure(draft.forms(kind));
+    let built = value.into_structure();
     meter::check()?;
     match built {
         Ok(Structure::Collection(all)) if all.len() < elements => {

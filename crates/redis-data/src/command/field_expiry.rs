@@ -42,7 +42,7 @@ fn time_ms(draft: &Draft, word: &[u8], format: TimeFormat, command: &str) -> Res
         ms.and_then(|ms| ms.checked_add_unsigned(if format.is_absolute() { 0 } else { draft.now_ms() }));
     let time_ms =
         time_ms.filter(|time_ms| *time_ms <= TIME_MS_MAX).ok_or_else(|| Refusal::invalid_expiry(command))?;
-    draft.check_queues().map(|()| time_ms.unsigned_abs())
+    Ok(time_ms.unsigned_abs())
 }
 
 /// Sets the expiry time of a field that exists, or removes the field if that has passed. Returns whether it stays.

@@ -8,7 +8,6 @@ use super::budget::Budget;
 use super::collections::{at_least, collect_items};
 use super::definition::Outcome;
 use super::words::{bulk, is, number, wrong_number};
-use crate::collection::Type;
 use crate::draft::Draft;
 use crate::notification::Class;
 use crate::refusal::{NO_SUCH_KEY, Refusal, SYNTAX};
@@ -78,8 +77,7 @@ pub(super) fn push_existing(draft: &mut Draft, words: &[Bytes], end: End) -> Out
 }
 
 fn remove_indexes(draft: &mut Draft, key: &Bytes, removed: &[Range<usize>]) -> Result<(), Refusal> {
-    let forms = draft.forms(Type::List);
-    draft.change_list(key, |list| list.remove(removed, forms))
+    draft.change_list(key, |list| list.remove(removed))
 }
 
 /// Removes and returns up to `count` items.

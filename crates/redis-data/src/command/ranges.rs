@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::collections::{collect, names, pairs, remove_found};
+use super::collections::{collect, names, pairs};
 use super::definition::Outcome;
 use super::words::{is, number};
 use crate::collection::Kind::SortedSet;
@@ -177,7 +177,8 @@ pub(super) fn count(draft: &mut Draft, words: &[Bytes], by: By) -> Outcome {
 
 pub(super) fn remove(draft: &mut Draft, words: &[Bytes], by: By) -> Outcome {
     let range = Range::parse(by, &words[1], &words[2])?;
-    let removed = remove_range(draft, &words[0], &range)?;
+    let (start, end) = range.exact_positions(draft.collection(&words[0], SortedSet)?);
+    let removed = draft.change(&words[0], SortedSet, |set| Ok(set.remove_range(start, end)))?;
     if removed > 0 {
         let event = match by {
             By::Rank => "zremrangebyrank",
@@ -187,15 +188,4 @@ pub(super) fn remove(draft: &mut Draft, words: &[Bytes], by: By) -> Outcome {
         draft.notify_removal(Class::SortedSet, event, &words[0]);
     }
     Ok(Reply::count(removed))
-}
-
-fn remove_range(draft: &mut Draft, key: &Bytes, range: &Range) -> Result<usize, Refusal> {
-    if draft.check_queues().is_ok() {
-        let (start, end) = range.exact_positions(draft.collection(key, SortedSet)?);
-        return draft.change(key, SortedSet, |set| Ok(set.remove_range(start, end)));
-    }
-    let members =
-        collect(draft.reply_limit(), range.members(draft.collection(key, SortedSet)?, false, None))?;
-    remove_found(draft, key, SortedSet, &members)?;
-    Ok(members.len())
 }

@@ -234,7 +234,6 @@ fn store(draft: &mut Draft, key: &Bytes, values: Vec<Option<Bytes>>) -> Outcome 
         draft.delete_and_notify(key);
         return Ok(Reply::Integer(0));
     }
-    draft.check_creation(Type::List)?;
     let mut list = List::new();
     for item in values.into_iter().map(Option::unwrap_or_default) {
         draft.reserve(1, item.len())?;

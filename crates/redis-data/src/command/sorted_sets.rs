@@ -74,9 +74,7 @@ impl AddOptions {
     }
 
     fn add(&self, draft: &mut Draft, key: &Bytes, pairs: &[Bytes]) -> Outcome {
-        let parse = |pair: &[Bytes]| {
-            draft.check_member(SortedSet, &pair[1]).and(parse_double(&pair[0]).ok_or(NOT_A_FLOAT))
-        };
+        let parse = |pair: &[Bytes]| parse_double(&pair[0]).ok_or(NOT_A_FLOAT);
         let scores = pairs.chunks(2).map(parse).collect::<Result<Vec<f64>, _>>()?;
         let mut is_changed = false;
         let reply = draft.change(key, SortedSet, |set| {
@@ -143,11 +141,11 @@ pub(super) fn rank(draft: &mut Draft, words: &[Bytes], reverse: bool) -> Outcome
 fn pop_end(draft: &mut Draft, key: &Bytes, count: usize, highest: bool) -> Result<Elements, Refusal> {
     // Before the set is loaded, since a discarded draft loses its kept ranks.
     meter::expect_elements(count)?;
-    let (mut budget, may_hide) = (Budget::new(draft.reply_limit()), draft.check_queues().is_ok());
+    let mut budget = Budget::new(draft.reply_limit());
     let wanted = draft.collection(key, SortedSet)?.range((&[], LAST_POSITION), highest, 0).take(count);
     let popped =
         wanted.map(|pair| budget.pop(pair.0.len()).map(|()| pair)).collect::<Result<Elements, _>>()?;
-    if popped.len() > POPPED_SINGLY_MAX && may_hide {
+    if popped.len() > POPPED_SINGLY_MAX {
         draft.change(key, SortedSet, |set| {
             let first = if highest { set.len().saturating_sub(popped.len()) } else { 0 };
             Ok(set.remove_range(set.position_at(first), set.position_at(first + popped.len())))

@@ -1,5 +1,10 @@
-//! What a draft relies on that no row shows: that a range has no other keys than those listed, and that a watched key
-//! has not come and gone. Its transaction asks the leader to confirm that no such key was written since the read.
+//! What a draft relies on that no row shows: that a range has no other keys than those listed, and that a watched key has
+//! not come and gone.
+//!
+//! **Invariant:** the draft's transaction fails if such a key was written after the draft has read.
+//!
+//! For example, a script runs `KEYS job:*` at revision 100, and finds two keys. Conditions on those two would miss a third
+//! one that is created at 101. So the transaction asks the leader to confirm that no key of the range was written after 100.
 
 use std::num::NonZeroU64;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -7,7 +12,7 @@ use std::ops::Bound::{Excluded, Included, Unbounded};
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 use raftmap_state::internal::is_timer;
-use raftmap_state::{KeyRange, LEVEL_OF_TURNS, ListedKey, PackedTxn, Scope, Unwritten};
+use raftmap_state::{KeyRange, ListedKey, PackedTxn, Scope, Unwritten};
 
 use super::Draft;
 use super::absent_keys::{Absences, earliest};
@@ -119,11 +124,6 @@ impl Draft {
         if is_fresh { watched_at.is_none() } else { ranges.is_empty() && watched.is_empty() }
     }
 
-    /// Whether it has listed keys in a cluster that has no condition for that.
-    pub fn has_unchecked_listings(&self) -> bool {
-        !self.absences.ranges.is_empty() && self.source.level() < LEVEL_OF_TURNS
-    }
-
     /// The listed ranges, and the watched keys that are absent.
     pub fn absences(&self) -> Scope {
         let mut scope = self.absences.ranges.clone();
@@ -135,7 +135,7 @@ impl Draft {
 
     pub(super) fn add_conditions_on_absences(&self, txn: &mut PackedTxn) {
         let scope = self.absences();
-        if !scope.is_empty() && self.source.level() >= LEVEL_OF_TURNS {
+        if !scope.is_empty() {
             let since = self.absences.watched_at.unwrap_or(self.source.revision());
             txn.when_unwritten(Unwritten { since, scope });
             self.absences.deadline_ms.inspect(|deadline_ms| txn.before(deadline_ms.get()));

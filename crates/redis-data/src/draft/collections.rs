@@ -3,49 +3,19 @@
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use raftmap_state::{LEVEL_OF_ELEMENTS, LEVEL_OF_QUEUES, Operation, RenameEntry};
+use raftmap_state::{Operation, RenameEntry};
 
 use super::slot::{Content, Current, Expires, Read, STRUCTURE_BYTES};
 use super::{Draft, KeptRanks};
-use crate::collection::{Collection, Forms, Kind, List, SORTED_MEMBER_BYTES_MAX, Stream, Structure, Type};
+use crate::collection::{Collection, Kind, List, Stream, Structure, Type};
 use crate::notification::Class;
-use crate::refusal::{NO_LONG_MEMBERS, NO_QUEUES, NO_SETS, Refusal, WRONG_TYPE};
+use crate::refusal::{Refusal, WRONG_TYPE};
 
 /// What an absent key is read as.
-static EMPTY: LazyLock<Collection> = LazyLock::new(|| Collection::new(Kind::SortedSet, Forms::Inline));
+static EMPTY: LazyLock<Collection> = LazyLock::new(|| Collection::new(Kind::SortedSet));
 static EMPTY_LIST: List = List::new();
 
 impl Draft {
-    fn supports_elements(&self) -> bool {
-        self.source.level() >= LEVEL_OF_ELEMENTS
-    }
-
-    /// Checks that all servers know the formats of lists, streams, expiring fields and hidden ranges.
-    pub fn check_queues(&self) -> Result<(), Refusal> {
-        if self.source.level() >= LEVEL_OF_QUEUES { Ok(()) } else { Err(NO_QUEUES) }
-    }
-
-    /// Checks that all servers know a type.
-    pub(crate) fn check_creation(&self, kind: Type) -> Result<(), Refusal> {
-        match kind {
-            Type::Collection(Kind::Set | Kind::SortedSet) if !self.supports_elements() => Err(NO_SETS),
-            Type::List | Type::Stream => self.check_queues(),
-            Type::String | Type::Collection(_) => Ok(()),
-        }
-    }
-
-    /// The forms in which a key of this type may be written.
-    pub(crate) fn forms(&self, kind: Type) -> Forms {
-        let stays_whole = kind == Type::Collection(Kind::Hash) && self.keeps_hashes_whole;
-        if stays_whole { Forms::Inline } else { Forms::at_level(self.source.level()) }
-    }
-
-    /// Checks that all servers can read an element with this name.
-    pub(crate) fn check_member(&self, kind: Kind, name: &[u8]) -> Result<(), Refusal> {
-        let is_long = kind == Kind::SortedSet && name.len() > SORTED_MEMBER_BYTES_MAX;
-        if is_long && self.forms(Type::Collection(kind)) < Forms::All { Err(NO_LONG_MEMBERS) } else { Ok(()) }
-    }
-
     /// Decodes the value of a slot, unless it is absent. It must not be a string.
     pub(super) fn decode(&mut self, index: usize) -> Result<Option<&mut Structure>, Refusal> {
         self.read_value(index);
@@ -59,7 +29,7 @@ impl Draft {
             }
             Content::Structure(_) => return Ok(self.slots[index].structure()),
         };
-        let mut structure = Structure::decode(value, (&self.source, elements), self.forms(Type::of(value)))?;
+        let mut structure = Structure::decode(value, (&self.source, elements))?;
         if let Content::Changes(_, changes) = content {
             structure.restore(changes);
         } else if let (Structure::Collection(set), Some(kept), false) =
@@ -141,13 +111,12 @@ impl Draft {
             (change(structure), structure.take_is_changed())
         } else {
             let mut new = match kind {
-                Type::Collection(of) => Structure::Collection(Collection::new(of, self.forms(kind))),
+                Type::Collection(of) => Structure::Collection(Collection::new(of)),
                 Type::List => Structure::List(List::new()),
                 Type::Stream | Type::String => Structure::Stream(Stream::default()),
             };
             let (result, is_changed) = (change(&mut new), new.take_is_changed());
             if is_changed {
-                self.check_creation(kind)?;
                 self.check_settable(key)?;
                 self.note_created(key);
                 self.slots[index].now = Some(Box::new(Current {
@@ -212,10 +181,8 @@ impl Draft {
         kind: Kind,
         elements: impl Iterator<Item = (Bytes, Bytes)>,
     ) -> Result<Collection, Refusal> {
-        let mut collection = Collection::new(kind, self.forms(Type::Collection(kind)));
+        let mut collection = Collection::new(kind);
         for (name, value) in elements {
-            self.check_creation(Type::Collection(kind))?;
-            self.check_member(kind, &name)?;
             self.reserve(1, name.len() + value.len())?;
             collection.set(name, value);
         }
@@ -252,7 +219,6 @@ impl Draft {
         }
         self.structure(key, |_| true)?;
         if let Some(Current { content: Content::Structure(structure), .. }) = self.slots[key].now.as_deref() {
-            self.check_creation(structure.kind())?;
             let copy = structure.copy(|bytes| self.reserve(1, bytes))?;
             self.store_structure(to, copy, expires);
         }

@@ -99,8 +99,6 @@ pub struct Draft {
     overdue: Option<Bytes>,
     /// The cluster time at which the first key expires that was read or listed.
     first_expiry_ms: Option<NonZeroU64>,
-    /// Whether hashes that are one value stay so, however large they are. Rows take more space in a transaction.
-    keeps_hashes_whole: bool,
     /// Where the ranks of busy sorted sets are kept between drafts.
     kept_ranks: Option<Arc<KeptRanks>>,
     /// Whether it takes them out. Otherwise it borrows them.
@@ -141,7 +139,6 @@ impl Draft {
             invalid: None,
             overdue: None,
             first_expiry_ms: None,
-            keeps_hashes_whole: false,
             kept_ranks: None,
             takes_ranks: false,
             predecessors: Vec::new(),
@@ -170,10 +167,6 @@ impl Draft {
 
     pub fn with_subscribers(self, counts: Arc<dyn Audience>) -> Self {
         Self { subscribers: Some(counts), ..self }
-    }
-
-    pub fn with_whole_hashes(self, keeps_hashes_whole: bool) -> Self {
-        Self { keeps_hashes_whole, ..self }
     }
 
     pub fn with_key_observer(self, observer: KeyObserver) -> Self {
@@ -244,7 +237,6 @@ impl Draft {
         Self {
             key_observer: self.key_observer.clone(),
             caller: self.caller.clone(),
-            keeps_hashes_whole: self.keeps_hashes_whole,
             kept_ranks: self.kept_ranks.clone(),
             takes_ranks: self.takes_ranks,
             notifications: self.notifications.to_empty(),

@@ -1,10 +1,8 @@
-//! Turns a draft into its transaction.
+//! Builds the transaction of a draft.
 
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
-use raftmap_state::{
-    Expected, KeyHead, LEVEL_OF_SPLICES, LEVEL_OF_TURNS, Operation, PackedTxn, Predecessor, PutEntry,
-};
+use raftmap_state::{Expected, KeyHead, Operation, PackedTxn, Predecessor, PutEntry};
 
 use super::Draft;
 use super::changes::{Changes, UNKNOWN_EXPIRY};
@@ -32,21 +30,6 @@ fn replaced_value(source: &dyn Source, database: usize, put: &PutEntry, slot: &S
 }
 
 impl Draft {
-    /// Whether its messages, which all belong in the default map, can be part of a transaction in another map.
-    fn publishes_elsewhere(&self) -> bool {
-        self.database != 0 && self.source.level() >= LEVEL_OF_TURNS
-    }
-
-    /// Removes the messages that its transaction cannot publish, and returns them as a transaction of their own.
-    pub fn take_messages(&mut self) -> Option<PackedTxn> {
-        if self.database == 0 || self.publishes_elsewhere() {
-            return None;
-        }
-        let mut txn = PackedTxn::default();
-        self.messages.drain(..).for_each(|message| txn.then(&Operation::Publish(message)));
-        txn.has_operations().then_some(txn)
-    }
-
     /// The resulting transaction, and the ranks to keep after it. There is none if it would change nothing, and the
     /// draft has no predecessors. The contents of keys are freed as it grows, so no command can run afterwards.
     pub fn pack(&mut self) -> (Option<PackedTxn>, DraftRanks) {
@@ -58,7 +41,7 @@ impl Draft {
             None => Revision::from(number),
         };
         // After a rename, a key may have another value than the one that was read.
-        let may_splice = self.source.level() >= LEVEL_OF_SPLICES && self.operations.is_empty();
+        let may_splice = self.operations.is_empty();
         let (source, database) = (&*self.source, self.database);
         let mut add = |operation: Operation, slot: Option<&Slot>| {
             if let (Operation::Put(put), Some(slot), true) = (&operation, slot, may_splice)
@@ -89,7 +72,8 @@ impl Draft {
         let messages =
             self.notifications.among(std::mem::take(&mut self.messages), self.database, has_changes);
         timers.into_iter().for_each(|operation| add(operation, None));
-        if self.publishes_elsewhere() {
+        // Messages belong in the default map, even if the transaction changes another one.
+        if self.database != 0 {
             messages.for_each(|message| txn.publish(&message));
         } else {
             messages.for_each(|message| txn.then(&Operation::Publish(message)));

@@ -1,8 +1,11 @@
 //! Lets a draft read what earlier ones have changed, while their transactions are on their way.
 //!
-//! Such a key has the provisional revision of the last draft that has set it. The transaction of the new draft then
-//! requires that this [predecessor](raftmap_state::Predecessor) has succeeded, and still is the last one. So a wrong
-//! guess costs an attempt, and nobody sees its replies.
+//! **Invariant:** a draft commits only if each [predecessor](raftmap_state::Predecessor) whose key it has read has
+//! succeeded, and is still the last to have set that key. So a wrong guess costs an attempt, and no client sees its replies.
+//!
+//! For example, draft 1 runs `LPUSH q a` on an empty list. Before it is committed, draft 2 runs `LPUSH q b`. It reads `q`
+//! from draft 1, with a provisional revision, and computes the reply 2. If draft 1 fails, or another write to `q` comes
+//! between the two, draft 2 fails and runs again.
 //!
 //! A transaction identifies a predecessor by session and sequence number. A predicted revision could belong to an entry
 //! of another leader. A batch with predecessors writes a log entry even if it changes nothing.
@@ -122,10 +125,6 @@ fn merge<'a>(
 }
 
 impl Source for Stacked {
-    fn level(&self) -> u8 {
-        self.stored.level()
-    }
-
     fn revision(&self) -> LogIndex {
         self.stored.revision()
     }

@@ -12,7 +12,6 @@ use crate::codec::take_count;
 use crate::collection::{Kind, Type};
 
 /// Whether `elements`, the names and values of rows, include all that the header in `value` requires.
-#[doc(hidden)]
 pub fn is_complete(value: &Bytes, elements: impl Iterator<Item = (Bytes, Bytes)>) -> bool {
     !needs_elements(value) || has_all_rows(value, elements) == Some(true)
 }

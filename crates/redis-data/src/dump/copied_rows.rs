@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
-use raftmap_state::{ElementChanges, ElementsId, KeyHead, KeyRange, LEVEL, UnreadValue, WriteId};
+use raftmap_state::{ElementChanges, ElementsId, KeyHead, KeyRange, UnreadValue, WriteId};
 
 use crate::source::{ListedKeys, Pairs, Source};
 
@@ -111,10 +111,6 @@ impl<F: Read + Seek> Store<F> {
 
 /// It has no keys, and the same elements for each ID.
 impl<F: Read + Write + Seek + Send> Source for CopiedRows<F> {
-    fn level(&self) -> u8 {
-        LEVEL
-    }
-
     fn revision(&self) -> LogIndex {
         LogIndex(0)
     }

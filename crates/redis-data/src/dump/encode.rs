@@ -1,13 +1,12 @@
 //! Encodes imported and restored values as the Redis port stores them.
 
 use bytes::Bytes;
-use raftmap_state::{ElementChanges, LEVEL_OF_QUEUES};
+use raftmap_state::ElementChanges;
 
 use super::value::{StreamValue, Value};
 use crate::codec::LENGTH_BYTES;
 use crate::collection::{
-    Collection, Forms, HEADER_BYTES, Kind, List, Pending, SORTED_MEMBER_BYTES_MAX, STREAM_NAME_BYTES_MAX,
-    Stream, Structure, Type, encode_collection, encode_score,
+    Collection, Kind, List, Pending, STREAM_NAME_BYTES_MAX, Stream, Structure, Type, encode_score,
 };
 use crate::memory::meter;
 
@@ -17,7 +16,7 @@ impl Value {
         self.kind().name()
     }
 
-    pub(crate) fn kind(&self) -> Type {
+    fn kind(&self) -> Type {
         match self {
             Self::String(_) => Type::String,
             Self::Hash(_) => Type::Collection(Kind::Hash),
@@ -64,45 +63,23 @@ impl Value {
         sizes.max().map_or(0, |bytes| LENGTH_BYTES + bytes)
     }
 
-    /// Like [`Self::encode_at`], for the feature level of release 0.2.0.
+    /// The value of its key and, if it has rows, the changes that set all of them.
     ///
     /// # Errors
     /// With the reason why it cannot be stored, which continues the words "a key".
-    pub fn encode(self, value_bytes_max: usize) -> Result<(Bytes, Option<ElementChanges>), &'static str> {
-        self.encode_at(LEVEL_OF_QUEUES, value_bytes_max)
-    }
-
-    /// The value of its key and, if it has rows, the changes that set all of them, for a cluster at this feature level.
-    /// A hash has rows if it would exceed `value_bytes_max` otherwise. The caller checks that the level has the type.
-    ///
-    /// # Errors
-    /// With the reason why it cannot be stored, which continues the words "a key".
-    pub fn encode_at(
-        self,
-        level: u8,
-        value_bytes_max: usize,
-    ) -> Result<(Bytes, Option<ElementChanges>), &'static str> {
-        let forms = Forms::at_level(level).max(Forms::Rows);
-        let size = |(field, value, _): &(Bytes, Bytes, _)| 2 * LENGTH_BYTES + field.len() + value.len();
+    pub fn encode(self) -> Result<(Bytes, Option<ElementChanges>), &'static str> {
         Ok(match self {
             Self::String(value) => (value, None),
-            Self::Hash(fields)
-                if forms < Forms::All
-                    && fields.iter().all(|(.., time_ms)| time_ms.is_none())
-                    && HEADER_BYTES + fields.iter().map(size).sum::<usize>() <= value_bytes_max =>
-            {
-                encode_collection(Kind::Hash, fields.into_iter().map(|(field, value, _)| (field, value)))
-            }
-            value => value.into_structure(forms)?.encode().into_parts(),
+            value => value.into_structure()?.encode().into_parts(),
         })
     }
 
     /// Builds any value but a string. It is incomplete if the working memory is short.
-    pub(crate) fn into_structure(self, forms: Forms) -> Result<Structure, &'static str> {
+    pub(crate) fn into_structure(self) -> Result<Structure, &'static str> {
         Ok(match self {
             Self::String(_) => return Err("that is a string"),
             Self::Hash(fields) => {
-                let mut hash = Collection::new(Kind::Hash, forms);
+                let mut hash = Collection::new(Kind::Hash);
                 for (field, value, time_ms) in fields {
                     hash.set(field.clone(), value);
                     if let Some(time_ms) = time_ms {
@@ -112,18 +89,15 @@ impl Value {
                 Structure::Collection(hash)
             }
             Self::Set(members) => {
-                let mut set = Collection::new(Kind::Set, forms);
+                let mut set = Collection::new(Kind::Set);
                 members.into_iter().for_each(|member| _ = set.set(member, Bytes::new()));
                 Structure::Collection(set)
             }
             Self::SortedSet(members) => {
-                let mut set = Collection::new(Kind::SortedSet, forms);
+                let mut set = Collection::new(Kind::SortedSet);
                 for (member, score) in members {
                     if score.is_nan() {
                         return Err("with a score that is not a number");
-                    }
-                    if forms < Forms::All && member.len() > SORTED_MEMBER_BYTES_MAX {
-                        return Err("with a member above 16 KiB, until all servers are upgraded");
                     }
                     set.set(member, encode_score(score));
                 }

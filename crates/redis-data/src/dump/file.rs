@@ -14,7 +14,7 @@ use super::checksum::CHECKSUM;
 use super::copied_rows::CopiedRows;
 use super::target::{Target, VERSION_OF_VALKEY};
 use super::writer::{Key, Writer, Written};
-use crate::collection::{Forms, Structure, Type};
+use crate::collection::{Structure, Type};
 use crate::source::Source;
 
 const SELECT_DATABASE: u8 = 254;
@@ -60,8 +60,7 @@ impl<W: Write> Records<W> {
         let id = rows.as_ref().map(|_| ElementsId::unstored(0));
         let rows = Arc::new(rows.unwrap_or_default());
         let source: Arc<dyn Source> = rows.clone();
-        let structure =
-            Structure::decode(value, (&source, id), Forms::All).map_err(|_| ErrorKind::InvalidData)?;
+        let structure = Structure::decode(value, (&source, id)).map_err(|_| ErrorKind::InvalidData)?;
         let written = self.writer.structure(key, &structure);
         rows.take_error().map_or(written, Err)
     }

@@ -33,12 +33,10 @@ mod tests;
 mod value;
 mod writer;
 
-#[doc(hidden)]
 pub use self::complete::is_complete;
 pub use self::error::DumpError;
 pub use self::reader::{Item, Reader, is_dump};
 pub use self::value::{ConsumerValue, GroupValue, PendingValue, StreamValue, Value};
-#[doc(hidden)]
 pub use self::{
     checksum::CHECKSUM,
     copied_rows::CopiedRows,
@@ -49,9 +47,7 @@ pub use self::{
     target::{Target, servers_for},
     writer::Written,
 };
-#[doc(hidden)]
 pub use crate::collection::saved_hash::SavedHash;
-pub use crate::collection::{StreamId, needs_large_writes, needs_queues, parse_stream_id};
-#[doc(hidden)]
+pub use crate::collection::{StreamId, parse_stream_id};
 pub use crate::notification::Flags;
 pub use crate::timers::{is_timer_of_key, timer_of};

@@ -1,4 +1,4 @@
-//! The message with the events of a transaction, which needs feature level 19. It is published under
+//! The message with the events of a transaction. It is published under
 //! [`EVENTS_KEY`](raftmap_state::internal::EVENTS_KEY), and many events take several messages.
 //!
 //! ```text

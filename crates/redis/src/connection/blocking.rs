@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures::FutureExt;
-use raftmap::front::Io;
+use raftmap_node::front::Io;
 use raftmap_redis_data::command::{Wait, Wanted, resolve_ids};
 use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal, WRONG_TYPE};
 use raftmap_redis_data::reply::Reply;

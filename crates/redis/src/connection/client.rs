@@ -1,7 +1,7 @@
 //! `CLIENT` and `CLUSTER`: commands about connections and servers.
 
 use bytes::Bytes;
-use raftmap::users::Rights;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::command::{Outcome, is};
 use raftmap_redis_data::refusal::{Refusal, SYNTAX};
 use raftmap_redis_data::reply::{OK, Reply};

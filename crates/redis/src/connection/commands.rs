@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::users::Rights;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::command::{ConnectionCommand, Outcome, describe, is};
 use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal};
 use raftmap_redis_data::reply::{OK, Reply};

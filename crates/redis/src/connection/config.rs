@@ -1,7 +1,7 @@
 //! `CONFIG`.
 
 use bytes::Bytes;
-use raftmap::users::Rights;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::command::{Outcome, is, wrong_number};
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::OK;

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftmap::front::Io;
+use raftmap_node::front::Io;
 use raftmap_redis_data::command::{ConnectionCommand, wrong_number};
 use raftmap_redis_data::refusal::{NOT_AN_INTEGER, Refusal};
 use raftmap_redis_data::reply::Reply;

@@ -1,14 +1,22 @@
-//! Follows popped elements on their way to the client, and puts them back if they do not arrive.
+//! Follows popped items on their way to the client, and puts them back if they do not arrive.
 //!
-//! They count as delivered after the answer to a further request, an orderly close, or a time in which TCP would have
-//! given up without an acknowledgment. A client that could not record what it has got may drop it. So the request alone
-//! does not count, nor does a close after a loss of the leader. If the server refuses a request that Redis would run, the
-//! receipts are left to their timers, which put the elements back.
+//! **Invariant:** the [receipt](crate::map::receipts) of an item is deleted only when the client has the item. That is
+//! assumed in three cases:
+//!
+//! - The server has answered a further request. The request alone is not enough: a client may drop an item if it cannot
+//!   record it.
+//! - The client has closed the connection in order, and the leader has not changed.
+//! - The connection still works after TCP would have given up on the reply.
+//!
+//! For example, `BRPOP` returns a job at 0 s, and the worker then sends nothing. TCP breaks the connection if the reply
+//! is not acknowledged by 5 s, and the job returns to its list. If the connection still works at 6 s, the receipt is deleted.
+//!
+//! If the server refuses a request that Redis would run, the receipts are left to their timers, which put the items back.
 
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use raftmap::front::Io;
+use raftmap_node::front::Io;
 use raftmap_os::sockets::limit_unacknowledged_time;
 use socket2::{SockRef, Socket, TcpKeepalive};
 use tokio::io::Interest;

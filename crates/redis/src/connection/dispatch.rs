@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::api::Code;
-use raftmap::users::Rights;
+use raftmap_node::api::Code;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::command::{self, Command, ConnectionCommand as Of, Run, is};
 use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal};
 use raftmap_redis_data::reply::Reply;

@@ -4,7 +4,7 @@
 //! This path only returns strings and nulls. If a request is not allowed, or a value needs a closer look, the whole batch
 //! runs like any other.
 
-use raftmap::front::Io;
+use raftmap_node::front::Io;
 use raftmap_redis_data::command::{self, is};
 use raftmap_redis_data::draft::Lookups;
 use raftmap_redis_data::reply::Reply;

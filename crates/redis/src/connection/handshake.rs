@@ -1,8 +1,8 @@
 //! Authentication and protocol version of a connection.
 
 use bytes::Bytes;
-use raftmap::api::{Code, Failure};
-use raftmap::users::Token;
+use raftmap_node::api::{Code, Failure};
+use raftmap_node::users::Token;
 use raftmap_redis_data::command::{ConnectionCommand, Outcome, is};
 use raftmap_redis_data::refusal::{Refusal, SYNTAX};
 use raftmap_redis_data::reply::{OK, Reply, Version};

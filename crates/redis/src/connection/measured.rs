@@ -2,8 +2,8 @@
 
 use std::time::Instant;
 
-use raftmap::api::Code;
-use raftmap::front::{AcceptedConnection, RunningRequest};
+use raftmap_node::api::Code;
+use raftmap_node::front::{AcceptedConnection, RunningRequest};
 use raftmap_redis_data::reply::Reply;
 
 use crate::server::stats::{Stats, metric_of};

@@ -35,7 +35,7 @@ use bytes::{Bytes, BytesMut};
 use futures::future::Either;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
-use raftmap::front::{AcceptedConnection, Io};
+use raftmap_node::front::{AcceptedConnection, Io};
 use raftmap_redis_data::refusal::{OUT_OF_MEMORY, Refusal};
 use raftmap_redis_data::reply::{Reply, Version};
 use raftmap_redis_data::request::{Request, RequestError, Requests};

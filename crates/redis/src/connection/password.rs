@@ -1,8 +1,8 @@
 //! The password of a port, and the limits on guessing it.
 //!
 //! Delaying only the reply to a wrong password would not help: a guesser could take the silence as its answer, and try
-//! again on another connection. So checks take turns, and a wrong password delays the next turn. A right one delays
-//! nobody.
+//! again on another connection. So checks wait in a queue, and a wrong password delays the next check. A right one
+//! delays nobody. For example, 20 wrong guesses from one address delay its next check by 1 s.
 //!
 //! Blocking an address instead would let one client with an old password lock out all others behind the same proxy.
 //!
@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Digest, SHA256, digest};
-use raftmap::front::counted_address;
+use raftmap_node::front::counted_address;
 
 use crate::mutex::lock;
 #[cfg(test)]
@@ -30,7 +30,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 const ADDRESS_PAUSE: Duration = Duration::from_millis(50);
 /// How long it delays the next check for all addresses that have not sent the right one.
 const STRANGERS_PAUSE: Duration = Duration::from_millis(10);
-/// How long a check waits for its turn, and so how long guesses can delay others after they have stopped.
+/// How long a check waits in the queues, and so how long guesses can delay others after they have stopped.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 /// How many addresses with the right password are remembered, and how many wrong attempts.
 const REMEMBERED_MAX: usize = 1024;
@@ -41,7 +41,7 @@ pub struct RedisPassword(Arc<Inner>);
 
 struct Inner {
     password: watch::Receiver<String>,
-    /// The checks for addresses that have not sent the right password yet. Each has at most one here, so they take turns.
+    /// The checks for addresses that have not sent the right password yet. Each has at most one here, so they alternate.
     strangers: Queue<()>,
     history: Mutex<History>,
 }
@@ -62,26 +62,25 @@ impl RedisPassword {
     }
 
     /// A password that the caller reloads.
-    #[doc(hidden)]
     pub fn reloaded(password: watch::Receiver<String>) -> Self {
         Self(Arc::new(Inner { password, strangers: Queue::default(), history: Mutex::default() }))
     }
 
-    /// Checks what a client has sent, once it is its turn.
+    /// Checks what a client has sent, after the checks before it.
     pub(crate) async fn check(&self, address: IpAddr, sent: &[u8]) -> Verdict {
         let attempt = Attempt { address: counted_address(address), hash: digest(&SHA256, sent) };
         let (deadline, queue) = (Instant::now() + WAIT_MAX, lock(&self.0.history).queue_of(attempt.address));
-        let Ok(turn) = timeout_at(deadline, queue.lock()).await else { return Verdict::Throttled };
+        let Ok(guard) = timeout_at(deadline, queue.lock()).await else { return Verdict::Throttled };
         // A program with an outdated password repeats it. That is no new guess, and must not delay its neighbors.
         let is_new = !lock(&self.0.history).is_repeated(&attempt);
-        let _turn = is_new.then_some(turn);
+        let _guard = is_new.then_some(guard);
         let is_stranger = is_new && !lock(&self.0.history).admitted.contains(&attempt.address);
-        let mut strangers_turn = None;
+        let mut strangers_guard = None;
         if is_stranger {
-            let Ok(turn) = timeout_at(deadline, self.0.strangers.lock()).await else {
+            let Ok(guard) = timeout_at(deadline, self.0.strangers.lock()).await else {
                 return Verdict::Throttled;
             };
-            strangers_turn = Some(turn);
+            strangers_guard = Some(guard);
         }
         let expected = digest(&SHA256, self.0.password.borrow().as_bytes());
         if !sent.is_empty() && is_same(&attempt.hash, &expected) {
@@ -90,7 +89,7 @@ impl RedisPassword {
         }
         remember(&mut lock(&self.0.history).wrong, attempt);
         sleep(STRANGERS_PAUSE).await;
-        drop(strangers_turn);
+        drop(strangers_guard);
         sleep(ADDRESS_PAUSE - STRANGERS_PAUSE).await;
         Verdict::Wrong
     }
@@ -195,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_right_guess_is_not_revealed_before_its_turn() {
+    fn a_right_guess_is_not_revealed_before_the_earlier_ones_are_checked() {
         raftmap_test_clock::run(async {
             let password = RedisPassword::new("secret");
             let _guesses = start(&password, (0..21).map(|guess| (1, guess))).await;

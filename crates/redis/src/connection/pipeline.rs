@@ -7,8 +7,8 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::front::Io;
-use raftmap::users::Rights;
+use raftmap_node::front::Io;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::command::{self, Wait};
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use foldhash::HashMap;
-use raftmap::state::Tracked;
 use raftmap_redis_data::command::{Command, ConnectionCommand, Outcome};
 use raftmap_redis_data::draft::KeyState;
 use raftmap_redis_data::refusal::Refusal;
+use raftmap_state::Tracked;
 
 use crate::unit::Witness;
 
@@ -84,10 +84,9 @@ impl Watched {
         *self = Self::default();
     }
 
-    /// `takes_turns`: whether a leader can confirm absent keys.
-    pub(super) fn take(&mut self, takes_turns: bool) -> (Vec<(Bytes, KeyState)>, Witness) {
+    pub(super) fn take(&mut self) -> (Vec<(Bytes, KeyState)>, Witness) {
         let Self { states, tracked, .. } = std::mem::take(self);
-        let has_absent_keys = takes_turns && states.values().any(|state| state.is_absent());
+        let has_absent_keys = states.values().any(|state| state.is_absent());
         (states.into_iter().collect(), Witness::here(tracked, has_absent_keys))
     }
 }

@@ -1,6 +1,6 @@
 //! Acts on the errors that a client gets. Libraries often swallow them, or drop the job that they were about to store.
 
-use raftmap::front::OverLimit;
+use raftmap_node::front::OverLimit;
 use raftmap_redis_data::limits::exceeded_by;
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_lua::Script;

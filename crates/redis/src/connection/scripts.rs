@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::state::LEVEL_OF_CLAIMS;
-use raftmap::users::Rights;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::command::{Command, ConnectionCommand as Of, Outcome, Run, is};
 use raftmap_redis_data::refusal::{Refusal, SYNTAX};
 use raftmap_redis_data::reply::{OK, Reply};
@@ -52,11 +51,6 @@ impl Connection<'_> {
         }
     }
 
-    /// Older servers take no owners.
-    fn script_owner(&self) -> u64 {
-        if self.shared.server.feature_level() >= LEVEL_OF_CLAIMS { self.accepted.user_number() } else { 0 }
-    }
-
     /// The call that `EVAL` or a similar command makes.
     pub(super) fn script_call(&mut self, of: Of, words: &[Bytes]) -> Result<ScriptCall, Refusal> {
         let server = &self.shared.server;
@@ -64,9 +58,9 @@ impl Connection<'_> {
             return script::call_of(server.scripts.find(&words[0]).ok_or(NO_SCRIPT)?, of, words);
         }
         let (script, new) =
-            server.scripts.add_evaluated(&words[0], || self.script_owner(), server.clock.now_ms())?;
+            server.scripts.add_evaluated(&words[0], || self.accepted.user_number(), server.clock.now_ms())?;
         if let Some(batch) = new {
-            self.shared_script = Some(self.shared.mesh.share_scripts(server, batch));
+            self.shared_script = Some(self.shared.mesh.share_scripts(batch));
         }
         script::call_of(script, of, words)
     }
@@ -111,8 +105,9 @@ impl Connection<'_> {
                 let script = Arc::new(Script::parse(source)?);
                 script::check(source)?;
                 let hash = Reply::text(script.hash.clone());
-                let batch = server.scripts.add(script, true, self.script_owner(), server.clock.now_ms());
-                mesh.share_scripts(server, batch).wait().await;
+                let batch =
+                    server.scripts.add(script, true, self.accepted.user_number(), server.clock.now_ms());
+                mesh.share_scripts(batch).wait().await;
                 Ok(hash)
             }
             [exists, hashes @ ..] if is(exists, "EXISTS") && !hashes.is_empty() => {

@@ -2,8 +2,8 @@
 
 use futures::FutureExt;
 use futures::future::Either;
-use raftmap::api::Failure;
-use raftmap::front::AcceptedConnection;
+use raftmap_node::api::Failure;
+use raftmap_node::front::AcceptedConnection;
 
 use crate::server::clients::Switches;
 

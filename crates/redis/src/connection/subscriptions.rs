@@ -3,8 +3,8 @@
 use std::io;
 
 use bytes::Bytes;
-use raftmap::front::Io;
-use raftmap::users::Rights;
+use raftmap_node::front::Io;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::command::Outcome;
 use raftmap_redis_data::refusal::NO_PERMISSION;
 use raftmap_redis_data::reply::{Reply, Version};

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use raftmap::users::Rights;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::command::{Command, ConnectionCommand as Of, Outcome, Run};
 use raftmap_redis_data::draft::can_exist;
 use raftmap_redis_data::limits::WORD_BYTES;
@@ -145,7 +145,7 @@ impl<'a> Connection<'a> {
             self.queued.take().unwrap_or_default();
         let database = database_of_keys.or((self.watched.len() > 0).then_some(self.watched_database));
         let map = database.map_or(self.map, |database| self.shared.databases.get(database));
-        let (watched, witness) = self.watched.take(map.takes_turns());
+        let (watched, witness) = self.watched.take();
         failure.map_or(Ok(()), Err)?;
         if !watched.is_empty() && self.watched_database != map.database {
             return Err(ONE_DATABASE);

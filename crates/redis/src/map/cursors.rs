@@ -1,31 +1,47 @@
-//! Where a `SCAN` continues, and how large its next page is.
+//! The cursors of `SCAN`: where a scan continues, and how many keys its next page has.
 //!
-//! A scan goes from the last key to the first, so it never meets the new keys of a rising ID or time. Its cursor has a
-//! hash of the page's first key. The server that gave it out remembers that key, and any other one searches for it.
+//! **Invariant:** a scan returns each key that exists from its start to its end, and it ends if the number of keys is
+//! bounded. Both hold even if each call goes to another server.
 //!
-//! **Invariant:** a scan ends if the number of keys is bounded. Two things can keep it from that, and each raises its
-//! *pace*, which makes the pages larger until one of them reaches the end:
+//! A scan goes from the last key to the first, so it never meets the new keys of a rising ID or time. A cursor has the
+//! hash of the next page's first key. The server that returned the cursor remembers that key. Any other server searches
+//! its keys for the hash, and restarts the scan if the key is gone.
 //!
-//! - Keys arrive ahead of it, such as those of a falling ID. They look like keys that were only overwritten. So while a
-//!   scan meets nothing but new revisions, it looks ahead for a *goal*. If it then passes twice as many keys as it saw on
-//!   the way there, they have arrived meanwhile.
-//! - It needs a search again and again: the key of its cursor is gone, so that it begins again, or that key is new.
+//! The leading digit of a cursor is the *pace*, which sets the size of pages. With `COUNT 10`:
+//!
+//! | pace | 0 to 2 | 3 | 4 | 5 | ... | 9 |
+//! |---|---|---|---|---|---|---|
+//! | keys in a page | 10 | 40 | 160 | 640 | ... | as many as fit into memory |
+//!
+//! Two things could keep a scan from ending. Each raises the pace, until one page reaches the end.
+//!
+//! **A writer adds keys ahead of the scan,** as with a falling ID. Such keys look like keys that were only overwritten,
+//! so the scan measures its progress:
+//!
+//! 1. A page has 10 keys, all written after the scan began.
+//! 2. The next page reads its 10 keys, and picks the key 10 further ahead as its *goal*. It has seen 20 keys, so the scan
+//!    may read 40 more on its way there.
+//! 3. If keys were only overwritten, the following page reaches the goal. The next goal is then 20 keys ahead.
+//! 4. If four pages do not reach it, a writer is outrunning the scan. The pace becomes 3, and pages have 40 keys.
+//!
+//! **Each call needs a search,** because the key of the cursor is gone, or is newer than the server's last search. Each
+//! such search adds 1 to the pace.
 
 use std::sync::Mutex;
 
 use bytes::Bytes;
 use indexmap::IndexMap;
-use raftmap::state::KeyRange;
 use raftmap_redis_data::source::DATABASES;
+use raftmap_state::KeyRange;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::memory::work_bytes;
 use crate::mutex::lock;
 
-/// A cursor is a digit for the pace, and thirteen for the hash: Lua prints and encodes no more than fourteen.
+/// A cursor has one digit for the pace, and 13 for the hash, because Lua prints no more than 14 digits.
 ///
-/// Two keys with the same hash matter only if the cursor of one goes to a server that remembers or finds the other
-/// first. The scan then continues there. Among a million keys, that is one in ten million changes of server.
+/// If two keys have the same hash, a server may remember or find the wrong one, and continue the scan there. With a
+/// million keys, that happens once in ten million changes of server.
 const HASHES: u64 = 10_u64.pow(13);
 const PACE_MAX: u8 = 9;
 /// Up to this pace, pages keep their size. Any scan may need a search or two after a failover.
@@ -34,7 +50,7 @@ const FREE_PACE_MAX: u8 = 2;
 /// The maximum number of remembered cursors, and the maximum size of their keys.
 const CURSORS_MAX: usize = 1 << 18;
 const CURSORS_BYTES_MAX: usize = 32 << 20;
-/// A search remembers so many of the keys that follow.
+/// A search also remembers this many of the keys that follow, so that later pages need no search.
 const FOLLOWING_MAX: usize = CURSORS_MAX / 2;
 /// The most that `COUNT` can ask for.
 const COUNT_MAX: u32 = 10_000;
@@ -46,8 +62,8 @@ pub(super) fn page_bytes_max() -> usize {
     work_bytes() / 4
 }
 
-/// Never 0, which starts and ends a scan. It only tells apart the keys of one database: for a short key, another seed
-/// has the effect of flipping some of its bits.
+/// The hash is never 0, because that cursor starts and ends a scan. Short keys of different databases collide easily,
+/// since another seed only flips some bits of the key. So a server remembers the database, too.
 fn hash_of(database: usize, key: &[u8]) -> u64 {
     1 + xxh3_64_with_seed(key, database as u64) % (HASHES - 1)
 }
@@ -64,17 +80,18 @@ struct Place {
     first: Option<Bytes>,
     /// The revision at which the scan began, or came to this server.
     since: u64,
-    /// Set while all keys were written after that.
+    /// Set if all keys of the previous page were written after `since`.
     goal: Option<Goal>,
 }
 
+/// A key ahead of the scan, by which it measures its progress.
 #[derive(Clone, Debug, Default)]
 struct Goal {
-    /// `None`: the next page is to choose it. Empty: the end of the scan.
+    /// `None` if the next page must pick the key. An empty key stands for the end of the scan.
     key: Option<Bytes>,
-    /// How far to look for it.
+    /// How many keys the page looks ahead to pick it.
     distance: u32,
-    /// How many more keys the scan may pass before it.
+    /// How many more keys the scan may read without reaching it. At 0, the pace rises.
     keys_left: u32,
 }
 
@@ -84,7 +101,7 @@ impl Place {
     }
 }
 
-/// The places of recent cursors. One remains valid, so that a client can repeat a request whose reply was lost.
+/// The places of recent cursors. A used cursor remains valid, so that a client can repeat a request whose reply was lost.
 #[derive(Default)]
 pub(crate) struct Cursors(Mutex<Places>);
 
@@ -104,7 +121,7 @@ impl Places {
         self.bytes += place.bytes();
         self.bytes -= self.by_hash.insert((database, hash), place).map_or(0, |before| before.bytes());
         if self.by_hash.len() > CURSORS_MAX || self.bytes > CURSORS_BYTES_MAX {
-            // The older half goes, so that this is rare.
+            // Forget the older half at once, because removing from the front moves all other entries.
             let forgotten = self.by_hash.len().div_ceil(2);
             self.bytes -= self.by_hash.drain(..forgotten).map(|(_, place)| place.bytes()).sum::<usize>();
         }
@@ -119,7 +136,7 @@ impl Cursors {
     pub(super) fn page(&self, database: usize, cursor: u64, revision: u64) -> Result<Page, Search> {
         let Some(pace) = u8::try_from(cursor / HASHES).ok().filter(|pace| cursor > 0 && *pace <= PACE_MAX)
         else {
-            // Up to release 0.4.0, cursors had 16 digits, and scans went upwards. Such a scan begins again.
+            // Cursor 0 starts a scan. So does a cursor that is too large to come from a server.
             return Ok(Page::new(database, 0, Place { since: revision, ..Place::default() }));
         };
         let hash = cursor % HASHES;
@@ -135,7 +152,7 @@ impl Cursors {
         let at = |first| Place { first, since: revision, ..Place::default() };
         let mut places = lock(&self.0);
         let searched = places.searched[database].replace(revision);
-        // The last search would have remembered an older key.
+        // A writer can cause this search again if the key is gone, or is too new for the last search to know it.
         let may_recur = found.is_none_or(|written| searched.is_some_and(|searched| written > searched));
         let page = Page::new(database, PACE_MAX.min(pace + u8::from(may_recur)), at(keys.first().cloned()));
         keys.into_iter().for_each(|key| places.add(database, hash_of(database, &key), at(Some(key))));
@@ -148,9 +165,11 @@ impl Cursors {
         let Page { database, mut pace, place, next, .. } = page;
         let Some(first) = next else { return 0 };
         let goal = goal.map(|goal| match &goal.key {
+            // The scan has reached its goal.
             Some(key) if first <= key => {
                 Goal { distance: goal.distance.saturating_mul(2), ..Goal::default() }
             }
+            // A writer is outrunning the scan.
             Some(_) if goal.keys_left == 0 => {
                 pace = (pace + 1).clamp(FREE_PACE_MAX + 1, PACE_MAX);
                 Goal { key: None, ..goal }
@@ -178,9 +197,9 @@ pub(super) struct Search {
     pace: u8,
     hash: u64,
     revision: u64,
-    /// The revision of that key.
+    /// The revision of that key, once it is found.
     found: Option<u64>,
-    /// It and the following ones.
+    /// That key, and those that follow it in the scan.
     keys: Vec<Bytes>,
     bytes: usize,
 }
@@ -211,19 +230,20 @@ pub(super) struct Page {
     bytes_max: usize,
     /// Whether a key is unchanged since the scan began.
     has_old: bool,
-    /// The first key after the page.
+    /// The first key of the next page.
     next: Option<Bytes>,
-    /// How many keys it has seen after that one, and the last of them.
+    /// How many keys the page has seen beyond `next` to pick a goal, and the last of them.
     keys_ahead: u32,
     last_ahead: Bytes,
 }
 
-/// What a page makes of a key.
+/// What a page does with a key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Taken {
     Included,
-    /// The page is complete, but it wants to see further keys.
+    /// The page is full, but it must see further keys to pick a goal.
     Ahead,
+    /// The page is full, and needs no further key.
     Last,
 }
 
@@ -255,7 +275,7 @@ impl Page {
         self.place.goal.as_ref().filter(|goal| goal.key.is_none()).map_or(0, |goal| goal.distance)
     }
 
-    /// The most keys that it takes.
+    /// The most keys that the page needs to see, including those beyond its end.
     pub(super) fn taken_max(&self, count: u32) -> u32 {
         self.keys_max(count).saturating_add(1).saturating_add(self.keys_ahead_max())
     }
@@ -299,7 +319,7 @@ mod tests {
 
     const COUNT: u32 = 10;
 
-    /// Keys with their revisions, and servers that take turns.
+    /// Keys with their revisions, and servers. Each call goes to the next server.
     #[derive(Default)]
     struct Cluster {
         keys: BTreeMap<Bytes, u64>,
@@ -389,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cursor_can_be_repeated_and_one_of_an_earlier_release_begins_again() {
+    fn a_cursor_can_be_repeated_and_an_impossible_one_restarts_the_scan() {
         let mut cluster = Cluster::new(1);
         (0..50).for_each(|nth| cluster.set(format!("user{nth}")));
         let first = cluster.scan(0);

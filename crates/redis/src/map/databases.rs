@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use raftmap::users::Rights;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::limits::Limits;
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::source::{DATABASES, map_name};

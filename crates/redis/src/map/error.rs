@@ -1,7 +1,7 @@
 //! Why a request to the map failed.
 
-use raftmap::api::{self, Failure, FailureOutcome};
 use raftmap_client::{Code, Error};
+use raftmap_node::api::{self, Failure, FailureOutcome};
 use raftmap_redis_data::refusal::{HELD, Refusal};
 
 #[derive(Clone, Debug)]

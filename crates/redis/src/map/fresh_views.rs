@@ -1,9 +1,9 @@
-//! Lets the reads of one turn of the event loop share their confirmation and their view of the state.
+//! Lets the reads of one iteration of the event loop share their confirmation and their view of the state.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use raftmap::api::{Call, Failure, ReadOptions};
+use raftmap_node::api::{Call, Failure, ReadOptions};
 use raftmap_redis_data::refusal::Refusal;
 use tokio::sync::oneshot;
 

@@ -1,10 +1,10 @@
 //! Reads strings without a draft, for `GET` and `MGET`.
 
 use bytes::Bytes;
-use raftmap::state::KeyHead;
 use raftmap_redis_data::collection::Type;
 use raftmap_redis_data::draft::can_exist;
 use raftmap_redis_data::reply::Reply;
+use raftmap_state::KeyHead;
 
 use super::{Map, MapError, Snapshot};
 use crate::host::now;

@@ -2,12 +2,12 @@
 //! [scan](super::scan) the map page by page.
 
 use bytes::Bytes;
-use raftmap::state::KeyRange;
-use raftmap::users::{MapRights, Rights};
+use raftmap_node::users::{MapRights, Rights};
 use raftmap_redis_data::command::{ConnectionCommand, Outcome};
 use raftmap_redis_data::draft::Draft;
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::source::map_name;
+use raftmap_state::KeyRange;
 
 use super::cursors::{Cursors, Page, Taken, next_key};
 use super::scan::{self, KeyFilter};

@@ -4,7 +4,6 @@
 pub(crate) mod cursors;
 pub(crate) mod databases;
 mod error;
-pub(crate) mod fallbacks;
 mod fresh_views;
 mod gets;
 pub(crate) mod listing;
@@ -18,10 +17,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftmap::api::{Consistency, ReadOptions};
-use raftmap::state::{Claim, KeyCount, LEVEL_OF_CLAIMS, MapName, MapSize, Tracked};
-use raftmap::users::{MapRights, Rights};
 use raftmap_client::Client;
+use raftmap_node::api::{Consistency, ReadOptions};
+use raftmap_node::users::{MapRights, Rights};
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::collection::Type;
 use raftmap_redis_data::command::Command;
@@ -32,11 +30,12 @@ use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal};
 use raftmap_redis_data::source::{Source, ViewSource, map_name};
 use raftmap_redis_data::timers::{self, is_timer};
 use raftmap_redis_data::topic::TopicKind;
+use raftmap_state::{Claim, KeyCount, MapName, MapSize, Tracked};
 
 pub(crate) use self::error::MapError;
 use self::fresh_views::{FreshViews, call};
 pub(crate) use self::write::{CommitOutcome, change_of, deletion_of};
-use crate::host::{HeldTurn, KeyChanges, Node, ReadAndWrite, StateView, now};
+use crate::host::{Backend, HeldTurn, KeyChanges, Node, StateView, now};
 
 /// One map of a cluster, shared by all connections of a server.
 pub(crate) struct Map {
@@ -116,9 +115,8 @@ impl Map {
             return Err(NO_PERMISSION);
         }
         let rights = if is_channel { rights.in_map(&MapName::default()) } else { self.rights(rights) };
-        // Events are published under the name of a timer. And an older leader would let a forwarded command use timers.
-        let is_barred =
-            |key: &Bytes| is_timer(key) && (is_channel || self.node.feature_level() < LEVEL_OF_CLAIMS);
+        // Events are published under the name of a timer.
+        let is_barred = |key: &Bytes| is_channel && is_timer(key);
         let may = |(nth, key): (usize, &Bytes)| {
             let is_written = command.writes && nth >= command.keys.only_read();
             rights.read().contains(key) && (!is_written || rights.write().contains(key)) && !is_barred(key)

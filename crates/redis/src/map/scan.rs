@@ -1,9 +1,8 @@
 //! `SCAN`, `KEYS` and `RANDOMKEY` on their own, outside of scripts and transactions.
 
 use bytes::Bytes;
-use raftmap::state::KeyRange;
-use raftmap::users::MapRights;
 use raftmap_client::{Client, Entry, Scan};
+use raftmap_node::users::MapRights;
 use raftmap_redis_data::collection::Type;
 use raftmap_redis_data::command::{Outcome, is};
 use raftmap_redis_data::glob::{matches, prefix};
@@ -13,10 +12,11 @@ use raftmap_redis_data::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::integer;
 use raftmap_redis_data::timers::is_timer;
+use raftmap_state::KeyRange;
 
 use super::cursors::{Cursors, Search, Taken, next_key, page_bytes_max};
 use super::{Map, MapError};
-use crate::host::ReadAndWrite;
+use crate::host::Backend;
 use crate::memory::{Claim, work_bytes};
 
 /// Selects keys.
@@ -85,7 +85,7 @@ pub(crate) async fn scan_page(
             }
         }
     }
-    // A scan of one page has its keys in order, as in earlier releases.
+    // Each page has its keys in ascending order, so a scan of one page is sorted.
     keys.reverse();
     let next = cursors.after(page);
     if let Some(name) = &filter.kind {

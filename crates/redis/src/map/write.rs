@@ -6,11 +6,11 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
-use raftmap::api::{Code, Failure, FailureOutcome};
-use raftmap::node::Change;
-use raftmap::state::{Answer, Condition, Delete, Expected, Operation, Put, Txn, WriteRequest};
+use raftmap_node::api::{Code, Failure, FailureOutcome};
+use raftmap_node::node::Change;
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::draft::KeyState;
+use raftmap_state::{Answer, Condition, Delete, Expected, Operation, Put, Txn, WriteRequest};
 
 use super::{Map, MapError};
 use crate::host::CommitName;
@@ -64,11 +64,7 @@ impl Map {
     }
 
     async fn send(&self, change: Change, name: Option<&CommitName>) -> Result<(LogIndex, Answer), Failure> {
-        let answer = match self.older_request(&change) {
-            // Boxed, so that the future of other writes is small.
-            Some(request) => Box::pin(self.send_when_supported(request)).await?,
-            None => self.node.commit_change(&self.name, change, name, self.timeout).await?,
-        };
+        let answer = self.node.commit_change(&self.name, change, name, self.timeout).await?;
         let revision = match &answer {
             Answer::Put(put) => put.revision,
             Answer::Delete(delete) => delete.revision,
@@ -100,7 +96,6 @@ impl Map {
     pub(crate) async fn clear(&self) -> Result<(), MapError> {
         loop {
             match self.send(Change::Request(WriteRequest::DropMap), None).await {
-                Err(failure) if failure.code == Code::Unsupported => return self.delete_all().await,
                 Err(failure) if failure.was_held() && failure.outcome == FailureOutcome::NotApplied => {}
                 cleared => return cleared.map(drop).map_err(MapError::of_write),
             }

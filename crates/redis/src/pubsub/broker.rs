@@ -4,12 +4,12 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftmap::node::{MessageFeed, Node};
-use raftmap::state::internal::EVENTS_KEY;
-use raftmap::state::{Fed, MapName};
+use raftmap_node::node::{MessageFeed, Node};
 use raftmap_redis_data::notification::{DatabaseSet, Demand, Flags};
 use raftmap_redis_data::source::{DATABASES, map_of_database};
 use raftmap_redis_data::topic::{Topic, TopicKind};
+use raftmap_state::internal::EVENTS_KEY;
+use raftmap_state::{Fed, MapName};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
@@ -25,7 +25,7 @@ const BACKLOG_WRITES: usize = 4;
 const BACKLOG_BYTES_MIN: usize = 256 << 20;
 /// Either queue takes at most this part of the server's memory, unless one write is larger.
 const MEMORY_DIVISOR: usize = 8;
-/// After a larger message with events, other tasks get a turn.
+/// After a larger message with events, the broker yields to other tasks.
 const FEW_EVENTS_BYTES: usize = 256;
 /// How often the records are compared with this server's subscribers.
 const RECORDS_INTERVAL: Duration = Duration::from_millis(500);
@@ -44,9 +44,10 @@ pub(crate) struct Broker {
 impl Broker {
     /// Without a node, it only announces new primaries.
     pub(crate) fn new(node: Option<&Node>, write_bytes_max: usize) -> Self {
-        let bytes_max =
-            write_bytes_max.saturating_mul(BACKLOG_WRITES).max(raftmap::memory::scaled(BACKLOG_BYTES_MIN));
-        let share_bytes = (raftmap::memory::limit_bytes() / MEMORY_DIVISOR).max(write_bytes_max);
+        let bytes_max = write_bytes_max
+            .saturating_mul(BACKLOG_WRITES)
+            .max(raftmap_node::memory::scaled(BACKLOG_BYTES_MIN));
+        let share_bytes = (raftmap_node::memory::limit_bytes() / MEMORY_DIVISOR).max(write_bytes_max);
         Self {
             subscribers: Mutex::new(Subscribers::new(bytes_max.min(share_bytes))),
             feed: node.map(|node| MessageFeed::new(node.clone(), share_bytes)),
@@ -109,7 +110,7 @@ impl Broker {
 
     /// The events that commands must record now.
     pub(crate) fn demand(&self) -> Demand {
-        let Some(view) = self.view().filter(|view| view.has_events) else { return Demand::default() };
+        let Some(view) = self.view() else { return Demand::default() };
         match view.settings.latest() {
             flags if flags.has_commands() => {
                 Demand { flags, databases: self.counts.databases() | view.elsewhere }

@@ -9,16 +9,16 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftmap::ReadAndWrite;
-use raftmap::api::Call;
-use raftmap::node::Node;
-use raftmap::state::{LEVEL_OF_TURNS, Records, RecordsChange};
+use raftmap_node::ReadAndWrite;
+use raftmap_node::api::Call;
+use raftmap_node::node::Node;
 use raftmap_redis_data::notification::{DatabaseSet, Flags};
+use raftmap_state::redis::NOTIFY_KEY;
+use raftmap_state::{Records, RecordsChange};
 use tracing::debug;
 
 use super::setting::History;
 
-const FLAGS_KEY: &[u8] = b"redis/notify-keyspace-events";
 /// The field of a member with its databases.
 const DATABASES_FIELD: &str = "redis subscribers";
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -29,8 +29,8 @@ fn decode_bits(value: &Bytes) -> Option<u16> {
 
 /// Adds `notify-keyspace-events` to a change of settings, unless it has this value.
 pub(crate) fn store_flags(records: &Records, flags: Flags, change: &mut RecordsChange) {
-    if records.get(FLAGS_KEY).and_then(decode_bits) != Some(flags.0) {
-        change.set(FLAGS_KEY, flags.0.to_le_bytes().to_vec());
+    if records.get(NOTIFY_KEY).and_then(decode_bits) != Some(flags.0) {
+        change.set(NOTIFY_KEY, flags.0.to_le_bytes().to_vec());
     }
 }
 
@@ -39,8 +39,6 @@ pub(crate) fn store_flags(records: &Records, flags: Flags, change: &mut RecordsC
 pub(super) struct View {
     records: Arc<Records>,
     pub(super) settings: History,
-    /// Whether all servers know the messages with events.
-    pub(super) has_events: bool,
     /// The databases with subscribers at other servers.
     pub(super) elsewhere: DatabaseSet,
 }
@@ -57,17 +55,15 @@ impl Recorded {
 
     pub(super) fn view(&self) -> Arc<View> {
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        // Reading the feature level takes longer than the records, and it never falls.
-        let has_events = last.has_events || self.node.feature_level() >= LEVEL_OF_TURNS;
         let records = self.node.records();
-        if !Arc::ptr_eq(&last.records, &records) || has_events != last.has_events {
+        if !Arc::ptr_eq(&last.records, &records) {
             let (mut settings, own) = (last.settings.clone(), self.node.identity().node());
-            if let Some(bits) = records.get(FLAGS_KEY).and_then(decode_bits) {
-                settings.note(records.version(FLAGS_KEY).0, Flags(bits));
+            if let Some(bits) = records.get(NOTIFY_KEY).and_then(decode_bits) {
+                settings.note(records.version(NOTIFY_KEY).0, Flags(bits));
             }
             let others = records.of_members(DATABASES_FIELD).filter(|(id, _)| *id != own);
             let bits = others.filter_map(|(_, value)| decode_bits(value)).fold(0, |all, bits| all | bits);
-            *last = Arc::new(View { records, settings, has_events, elsewhere: DatabaseSet(bits) });
+            *last = Arc::new(View { records, settings, elsewhere: DatabaseSet(bits) });
         }
         Arc::clone(&last)
     }
@@ -75,7 +71,7 @@ impl Recorded {
     /// Records the databases with subscribers at this server, if they have changed.
     pub(super) async fn correct_own(&self, databases: DatabaseSet) {
         let view = self.view();
-        if !view.has_events || !*self.node.readiness().borrow() {
+        if !*self.node.readiness().borrow() {
             return;
         }
         let key = Records::member_key(self.node.identity().node(), DATABASES_FIELD);

@@ -5,7 +5,7 @@
 //! `READONLY` alone marks a replica.
 
 use bytes::Bytes;
-use raftmap::users::Rights;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::command::{Outcome, wrong_number};
 use raftmap_redis_data::glob::matches;
 use raftmap_redis_data::refusal::Refusal;

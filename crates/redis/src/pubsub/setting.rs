@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
-use raftmap::state::{ChangeCause, MapChange};
 use raftmap_redis_data::collection::Type;
 use raftmap_redis_data::notification::{Class, Flags};
+use raftmap_state::{ChangeCause, MapChange};
 
 /// How many values [`History`] keeps.
 const HISTORY_MAX: usize = 64;

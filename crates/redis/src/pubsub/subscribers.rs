@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::state::internal::{EVENTS_KEY, is_import_key, is_timer};
-use raftmap::state::{ChangeCause, MapChange, Record};
 use raftmap_redis_data::notification::{DatabaseSet, Events, Flags, keyevent_channel, keyspace_channel};
 use raftmap_redis_data::topic::{PRIMARY_CHANNEL, Topic, TopicKind};
+use raftmap_state::internal::{EVENTS_KEY, is_import_key, is_timer};
+use raftmap_state::{ChangeCause, MapChange, Record};
 
 use super::queue::{Backlog, Queue};
 use super::setting::event_of;

@@ -4,8 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftmap::node::NodeId;
-use raftmap::state::LEVEL_OF_QUEUES;
+use raftmap_node::node::NodeId;
 use raftmap_redis_data::memory::Share;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -14,7 +13,7 @@ use super::Relay;
 use super::link::Link;
 use super::messages::ToFollower;
 use super::transport::{self, Inbox, MEMORY_TIMEOUT};
-use crate::host::{Node, ReadAndWrite, Server, sleep, spawn, timeout};
+use crate::host::{Node, Server, sleep, spawn, timeout};
 use crate::memory::Claim;
 
 /// The pauses between attempts to connect. A leader without a Redis port never accepts.
@@ -33,9 +32,7 @@ pub(crate) async fn follow_leader(relay: Arc<Relay>, server: Arc<Server>, node: 
         let _ends = ended.drop_guard_ref();
         let linked = async {
             let Some(leader) = leader else { return std::future::pending().await };
-            if node.feature_level() >= LEVEL_OF_QUEUES
-                && connect(&relay, &server, &node, leader, &ended).await
-            {
+            if connect(&relay, &server, &node, leader, &ended).await {
                 ended.cancelled().await;
                 relay.link.send_replace(None);
                 pause = PAUSE_MIN;

@@ -60,7 +60,7 @@ pub(crate) enum ToFollower {
     Done(u64, Vec<UnitResult>),
     /// Keys whose writes are to be forwarded. Without keys, it is the first message: this server takes units.
     Busy(Vec<Key>),
-    /// Whether all writes are to be forwarded from now on. It needs the feature level of large writes.
+    /// Whether all writes are to be forwarded from now on.
     ForwardAll(bool),
 }
 

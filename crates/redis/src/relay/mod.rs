@@ -17,7 +17,7 @@ mod following;
 mod link;
 pub(crate) mod mesh;
 pub(crate) mod messages;
-pub(crate) mod results;
+mod results;
 pub(crate) mod transport;
 pub(crate) mod units;
 
@@ -104,7 +104,7 @@ impl Relay {
         self.announce(&ToFollower::Busy(keys.collect()));
     }
 
-    /// Needs the feature level of large writes.
+    /// Asks the followers to forward all writes.
     pub(crate) fn gather_writes(&self) -> Gathering<'_> {
         self.count_gatherings(|count| count + 1);
         Gathering(self)

@@ -48,16 +48,6 @@ fn put_reply(out: &mut Vec<u8>, reply: &Reply) {
     }
 }
 
-/// For an older follower, which would close its link at a boolean.
-pub(crate) fn replace_booleans(reply: &mut Reply) {
-    match reply {
-        Reply::Boolean(is_true) => *reply = Reply::bool(*is_true),
-        Reply::Array(all) | Reply::Set(all) => all.iter_mut().for_each(replace_booleans),
-        Reply::Map(all) => all.iter_mut().flat_map(|(one, other)| [one, other]).for_each(replace_booleans),
-        _ => {}
-    }
-}
-
 pub(super) fn take_text(rest: &mut Bytes) -> Option<String> {
     String::from_utf8(take_bytes(rest)?.into()).ok()
 }
@@ -111,14 +101,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn booleans_reach_a_follower_as_they_are_or_as_integers() {
-        let nested = |of: fn(bool) -> Reply| {
-            Reply::Array(vec![of(true), Reply::Map(vec![(of(false), Reply::Set(vec![of(true)]))])])
-        };
-        let (mut reply, mut out) = (nested(Reply::Boolean), Vec::new());
+    fn booleans_reach_a_follower_as_they_are() {
+        let (yes, no) = (Reply::Boolean(true), Reply::Boolean(false));
+        let reply = Reply::Array(vec![yes.clone(), Reply::Map(vec![(no, Reply::Set(vec![yes]))])]);
+        let mut out = Vec::new();
         put_reply(&mut out, &reply);
-        assert_eq!(take_reply(&mut out.into(), 0).as_ref(), Some(&reply));
-        replace_booleans(&mut reply);
-        assert_eq!(reply, nested(Reply::bool));
+        assert_eq!(take_reply(&mut out.into(), 0), Some(reply));
     }
 }

@@ -7,8 +7,7 @@
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Buf, BufMut, Bytes};
-use raftmap::state::{KeyRange, MapName};
-use raftmap::users::{Prefixes, Rights};
+use raftmap_node::users::{Prefixes, Rights};
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::codec::{put_all, put_bytes, put_len, take_all, take_bytes, take_each, take_u64};
 use raftmap_redis_data::command::{self, Run};
@@ -16,6 +15,7 @@ use raftmap_redis_data::draft::KeyState;
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::source::{DATABASES, map_of_database};
 use raftmap_redis_lua::{Script, ScriptCall};
+use raftmap_state::{KeyRange, MapName};
 
 use super::results::take_text;
 use crate::unit::{Step, Task, Unit, Witness};
@@ -26,7 +26,7 @@ const REFUSED: u8 = 2;
 const LISTING: u8 = 3;
 
 const NEEDS_RECEIPT: u8 = 1;
-/// The revision of a [`Witness::Follower`] follows. Like [`LISTING`], this needs the feature level of turns.
+/// The revision of a [`Witness::Follower`] follows.
 const HAS_WITNESS: u8 = 2;
 
 const SLOTS: u8 = 64;

@@ -8,15 +8,13 @@
 //! as `BLPOP`. A large unit *reserves* its keys, so that later writes to them wait.
 
 use std::sync::Arc;
-use std::time::Instant;
 
-use raftmap::node::Change;
-use raftmap::state::{Answer, Txn};
+use raftmap_node::node::Change;
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::draft::{Draft, Uncommitted};
 use raftmap_redis_data::limits::Size;
-use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;
+use raftmap_state::{Answer, Txn};
 
 use super::contention::{Contention, Used};
 use super::execute::{Achieved, Cause, Executed, Execution, Stopped};
@@ -26,8 +24,8 @@ use super::reservations::{Earlier, Reservation};
 use super::runner::Runner;
 use super::serving::Serving;
 use super::threads;
-use crate::host::{HeldTurn, now, sleep};
-use crate::map::{CommitOutcome, Map, MapError, Snapshot, change_of, deletion_of, fallbacks};
+use crate::host::HeldTurn;
+use crate::map::{CommitOutcome, Map, MapError, Snapshot, change_of, deletion_of};
 use crate::unit::{Key, Unit};
 
 /// A run in a lane. It may end without a result: to yield to another batch, or to forward its units to the leader.
@@ -44,8 +42,6 @@ pub(super) struct Run<'a> {
     map: &'a Map,
     /// The units of the next attempt. A failure reduces their number.
     units: &'a [Arc<Unit>],
-    /// Their number at the start.
-    all_units: usize,
     lane: Option<InLane>,
     size: Size,
     reservation: Option<&'a Reservation>,
@@ -60,8 +56,6 @@ pub(super) struct Run<'a> {
     contention: Contention,
     turn: Option<HeldTurn>,
     has_advanced_time: bool,
-    /// Why the transaction was refused when it converted hashes to rows. Further attempts keep them as single values.
-    refused_rows: Option<Refusal>,
 }
 
 /// The result of running units on a draft. The inner error names the unit that could not finish, and the cause.
@@ -81,7 +75,6 @@ impl<'a> Run<'a> {
             runner,
             map,
             units,
-            all_units: units.len(),
             lane,
             size: Size::Small,
             reservation: None,
@@ -93,7 +86,6 @@ impl<'a> Run<'a> {
             contention: Contention::default(),
             turn: None,
             has_advanced_time: false,
-            refused_rows: None,
         }
     }
 
@@ -126,9 +118,8 @@ impl<'a> Run<'a> {
 
     /// Like [`Self::finish`]. `first` is the draft of the first attempt, which must have no predecessors.
     pub(super) async fn finish_after(mut self, mut first: Option<Box<Drafted>>) -> Progress {
-        let deadline = now() + self.map.timeout;
         loop {
-            match self.write(first.take(), deadline).await {
+            match self.write(first.take()).await {
                 Ok(progress) => return progress,
                 Err(error) if error.was_held() => {}
                 // The error may be that of a later unit, or all together may be too large.
@@ -139,11 +130,7 @@ impl<'a> Run<'a> {
     }
 
     /// The path of a write. Each round of the loop is one attempt.
-    async fn write(
-        &mut self,
-        mut first: Option<Box<Drafted>>,
-        deadline: Instant,
-    ) -> Result<Progress, MapError> {
+    async fn write(&mut self, mut first: Option<Box<Drafted>>) -> Result<Progress, MapError> {
         loop {
             let drafted = if let Some(drafted) = first.take() {
                 // The caller has done steps 1 and 2 of the first attempt.
@@ -160,7 +147,7 @@ impl<'a> Run<'a> {
                     self.turn = Some(Box::pin(turn).await?);
                 }
                 let is_fresh = self.needs_fresh_snapshot();
-                let Some(snapshot) = self.open_snapshot(is_fresh).await? else { continue };
+                let snapshot = self.open_snapshot(is_fresh).await?;
 
                 // 2. Run the commands on a draft of it, and make the draft's transaction.
                 self.execute(snapshot, is_fresh, None).await?
@@ -172,13 +159,13 @@ impl<'a> Run<'a> {
                     return Ok(progress);
                 }
             };
-            let Executed { achieved, serving, keys, used, mut check, messages, .. } = executed;
+            let Executed { achieved, serving, keys, used, mut check, .. } = executed;
             let (map, has_changes) = (self.runner.databases.get(used.database), check.txn().is_some());
             if let Achieved::Replies(replies) = &achieved {
                 self.keep(replies.len());
             }
 
-            // 3. Discard the draft if it would conflict, has seen an expired key, or is too large.
+            // 3. Discard the draft if it would conflict, or has seen an expired key.
             if has_changes && self.lane.is_none() && self.size == Size::Small && !self.writes() {
                 return Ok(Progress::NeedsLane);
             }
@@ -189,17 +176,6 @@ impl<'a> Run<'a> {
             {
                 self.has_advanced_time = true;
                 map.advance_time(overdue).await?;
-                continue;
-            }
-            messages.iter().try_for_each(|messages| map.check_limits(messages)).map_err(MapError::Invalid)?;
-            if let Some(txn) = check.txn()
-                && let Err(refusal) = map.check_limits(txn)
-            {
-                if self.units.len() > 1 || serving.is_some() {
-                    self.after_error(serving, MapError::Invalid(refusal))?;
-                } else {
-                    fallbacks::retry_without_rows(txn, refusal, &mut self.refused_rows)?;
-                }
                 continue;
             }
 
@@ -226,7 +202,7 @@ impl<'a> Run<'a> {
                 Ok(CommitOutcome::NothingToWrite) => LogIndex::default(),
                 Ok(CommitOutcome::Conflict) => {
                     let lost = has_changes.then_some((keys, used));
-                    let Some(progress) = self.after_conflict(lost, deadline) else { continue };
+                    let Some(progress) = self.after_conflict(lost) else { continue };
                     return Ok(progress);
                 }
                 Err(error) => {
@@ -238,9 +214,6 @@ impl<'a> Run<'a> {
 
             // 6. Reply: first to the blocked commands that the draft has served, then to the units.
             serving.into_iter().for_each(|serving| serving.finish(None));
-            if let Some(messages) = messages {
-                self.runner.databases.default_map().publish(messages, has_changes).await?;
-            }
             if let Achieved::Replies(replies) = achieved {
                 self.runner.server.stats.count_lookups(executed.lookups);
                 return Ok(Progress::Done(replies.into_iter().map(Ok).collect()));
@@ -285,13 +258,14 @@ impl<'a> Run<'a> {
         if self.contention.turn().is_some() {
             return None;
         }
-        let deleted = if let [unit] = self.units { unit.deleted_keys() } else { None };
         let are_direct =
             self.writes() && self.may_be_direct && self.units.iter().all(|it| self.is_direct(it));
         if !are_direct || self.runner.server.broker.wants_events(self.map.database) {
-            return self.map.deletion_after_conflict(deleted.filter(|_| self.conflicts > 0)?);
+            return None;
         }
-        if let Some(keys) = deleted {
+        if let [unit] = self.units
+            && let Some(keys) = unit.deleted_keys()
+        {
             return Some(deletion_of(keys));
         }
         let mut txn = Txn { then: Vec::with_capacity(self.units.len()), ..Txn::default() };
@@ -313,9 +287,7 @@ impl<'a> Run<'a> {
             }
             Ok(CommitOutcome::Written(_, Answer::Txn(answer))) => answer.results,
             Ok(CommitOutcome::Written(..)) => Vec::new(),
-            Err(error)
-                if self.units.len() > 1 || !self.may_be_direct || !matches!(error, MapError::Invalid(_)) =>
-            {
+            Err(error) if self.units.len() > 1 || !matches!(error, MapError::Invalid(_)) => {
                 return Err(error);
             }
             // A draft finds out which command fails, and why. The limits of the client port do not apply to it.
@@ -339,18 +311,12 @@ impl<'a> Run<'a> {
             || self.units.iter().any(|unit| unit.witness.has_returned())
     }
 
-    /// Returns `None` after a pause if the cluster is so new that it would refuse sets.
-    async fn open_snapshot(&mut self, is_fresh: bool) -> Result<Option<Snapshot>, MapError> {
-        let snapshot = match self.snapshot.take() {
-            Some(snapshot) => snapshot,
+    async fn open_snapshot(&mut self, is_fresh: bool) -> Result<Snapshot, MapError> {
+        match self.snapshot.take() {
+            Some(snapshot) => Ok(snapshot),
             // The start of a turn has confirmed the leader.
-            None => self.map.snapshot(is_fresh && self.turn.is_none()).await?,
-        };
-        if snapshot.is_at_first_level() && self.writes() && self.runner.server.cluster.is_starting() {
-            sleep(fallbacks::STARTUP_PAUSE).await;
-            return Ok(None);
+            None => self.map.snapshot(is_fresh && self.turn.is_none()).await,
         }
-        Ok(Some(snapshot))
     }
 
     /// Tells the lane which keys were used, if the units could not name all. Returns whether to give way to another batch.
@@ -401,36 +367,17 @@ impl<'a> Run<'a> {
     }
 
     /// `lost` is what the transaction has used. Without one, only the snapshot was stale.
-    fn after_conflict(&mut self, lost: Option<(Vec<Key>, Used)>, deadline: Instant) -> Ending {
+    fn after_conflict(&mut self, lost: Option<(Vec<Key>, Used)>) -> Ending {
         self.conflicts += 1;
-        let takes_turns = self.map.takes_turns();
-        if let Some((keys, used)) = lost {
-            match (self.runner.relay.link(), self.lane) {
-                (Some(_), _) if self.may_forward => return Some(Progress::BusyElsewhere),
-                // In its lane, the writes of followers share its commits instead of waiting for its turns.
-                (None, Some(_)) if takes_turns || self.conflicts > 1 => {
-                    self.runner.relay.announce_busy(keys.into_iter());
-                }
-                _ => {}
-            }
-            if takes_turns {
-                self.contention.add_conflict(&used);
-            }
+        let (keys, used) = lost?;
+        match (self.runner.relay.link(), self.lane) {
+            (Some(_), _) if self.may_forward => return Some(Progress::BusyElsewhere),
+            // In its lane, the writes of followers share its commits instead of waiting for its turns.
+            (None, Some(_)) => self.runner.relay.announce_busy(keys.into_iter()),
+            _ => {}
         }
-        if takes_turns {
-            return None;
-        }
-        let are_direct: Vec<_> = self.units.iter().map(|unit| unit.is_direct()).collect();
-        match fallbacks::retry_without_turns(&are_direct, self.size, self.conflicts, now() >= deadline) {
-            Ok(kept) => {
-                // The unit that needed a draft may be among the others.
-                self.may_be_direct |= kept < self.units.len();
-                self.keep(kept);
-                None
-            }
-            // All units fail: they have waited just as long, and others wait in the lane.
-            Err(refusal) => Some(Progress::Done(vec![Err(MapError::Refused(refusal)); self.all_units])),
-        }
+        self.contention.add_conflict(&used);
+        None
     }
 
     fn open_draft(&self, snapshot: &Snapshot) -> Draft {
@@ -439,8 +386,7 @@ impl<'a> Run<'a> {
             .draft(snapshot)
             .with_subscribers(Arc::clone(&self.runner.server.broker.counts) as _)
             .with_notifications(self.runner.server.broker.demand())
-            .with_size_max(self.size)
-            .with_whole_hashes(self.refused_rows.is_some());
+            .with_size_max(self.size);
         match (self.lane, self.reservation) {
             (Some(_), _) => draft.with_kept_ranks(&self.runner.kept_ranks),
             (None, Some(reservation)) => draft.with_key_observer(reservation.extender()),

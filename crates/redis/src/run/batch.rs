@@ -56,8 +56,8 @@ pub(super) fn may_overlap(batch: &Jobs) -> bool {
 /// do.
 pub(super) fn prepare(batch: &mut Jobs, runner: &Runner, worker: Worker) -> Option<(Vec<Arc<Unit>>, InLane)> {
     let now = now();
-    // With turns, each batch ends, so a job waits for as long as the cluster has a leader.
-    let is_sure_to_run = || runner.databases.default_map().takes_turns() && runner.server.cluster.is_ready();
+    // A turn lets each batch succeed in the end, so a job waits for as long as the cluster has a leader.
+    let is_sure_to_run = || runner.server.cluster.is_ready();
     for Queued { job, .. } in batch.extract_if(.., |it| it.job.is_overdue_or_abandoned(now, is_sure_to_run)) {
         let refusals = vec![Err(MapError::Refused(KEYS_ARE_BUSY)); job.units.len()];
         job.end(Progress::Done(refusals));

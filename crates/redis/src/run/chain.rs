@@ -1,7 +1,11 @@
 //! The batches of a lane that are in flight, and when another one may start. It has no I/O and no clock.
 //!
-//! Each batch runs on the drafts of those before it, and its replies wait for its own commit. If one fails, the later
-//! ones do too. Then the chain is *broken*: it takes no further batch.
+//! **Invariant:** no client gets a reply that depends on a batch that has failed. Each batch runs on the drafts of those
+//! before it, and its replies wait for its own commit.
+//!
+//! For example, a commit takes 16 ms. Batches 1 to 4 start as soon as they arrive, and further ones at most once in 1 ms. If
+//! batch 2 conflicts, the transactions of 3 and 4 fail too, and their jobs run again. The chain is then *broken*: it takes
+//! no further batch.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,13 +1,23 @@
 //! Decides for which keys some units ask for a turn, after their transaction has conflicted. It has no I/O and no clock.
 //!
-//! In a turn, the keys that they have read neither change nor expire, whichever port writes them. So the next attempt
-//! fails only if it uses other keys. The turn grows with each such attempt, and the last one has the whole database.
+//! **Invariant:** the claim only grows, until it covers the whole database. In a turn, the claimed keys neither change nor
+//! expire, whichever port writes them. So while the leader stays, an attempt can only conflict on a key that no earlier
+//! attempt has used.
+//!
+//! For example, a script reads the name of a job from `queue`, and changes that job:
+//!
+//! | attempt | its turn has | it uses | result |
+//! |---|---|---|---|
+//! | 1 | no turn | `queue`, `job1` | conflict on `queue` |
+//! | 2 | `queue`, `job1` | `queue`, `job2` | conflict on `job2` |
+//! | 3 | `queue`, `job1`, `job2` | `queue`, `job3` | conflict on `job3` |
+//! | 4 | the whole database | `queue`, `job4` | success |
 
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::state::{Claim, MapName, Scope};
 use raftmap_redis_data::source::map_name;
+use raftmap_state::{Claim, MapName, Scope};
 
 /// After so many conflicts, the turn has the whole database.
 pub(super) const CONFLICTS_MAX: usize = 3;

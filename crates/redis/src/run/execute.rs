@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftmap::state::{PackedTxn, Scope};
 use raftmap_redis_data::command;
 use raftmap_redis_data::draft::{Changes, Draft, DraftRanks, Invalid, KeyState, Lookups, Uncommitted};
 use raftmap_redis_data::limits::Size;
@@ -12,6 +11,7 @@ use raftmap_redis_data::memory::meter::{self, Shortage};
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::timers::Action;
+use raftmap_state::{PackedTxn, Scope};
 
 use super::contention::Used;
 use super::reservations::{Earlier, Reserved};
@@ -72,8 +72,6 @@ pub(super) struct Executed {
     pub(super) used: Used,
     pub(super) overdue: Option<Bytes>,
     pub(super) check: Check,
-    /// In a cluster without turns, the messages of another database than 0 need a second transaction.
-    pub(super) messages: Option<PackedTxn>,
     pub(super) ranks: DraftRanks,
     /// See [`Draft::take_changes`].
     pub(super) changes: Option<Changes>,
@@ -87,7 +85,6 @@ impl Executed {
         matches!(self.achieved, Achieved::Replies(_))
             && self.used.database == database
             && self.overdue.is_none()
-            && self.messages.is_none()
             && self.changes.is_some()
             && !matches!(self.check, Check::Impossible)
     }
@@ -283,10 +280,9 @@ impl Execution {
     /// Encodes and frees the draft on this thread, since both take long for a large one.
     fn finish(self, achieved: Achieved, mut draft: Draft, only_wakes: bool) -> Executed {
         let (database, keys, overdue) = (draft.database(), reported_keys(&draft), draft.overdue());
-        let messages = draft.take_messages();
         let (txn, ranks) = draft.pack();
         let serving = self.serving.filter(|serving| !serving.is_empty());
-        let check = match txn.filter(|_| self.is_fresh || !draft.has_unchecked_listings()) {
+        let check = match txn {
             txn if only_wakes
                 && serving.is_none()
                 && !txn.as_ref().is_some_and(PackedTxn::has_operations) =>
@@ -307,7 +303,7 @@ impl Execution {
             first_expiry_ms: draft.first_expiry_ms(),
             keys: draft.into_keys(REPORTED_KEYS_MAX),
         };
-        Executed { achieved, serving, keys, used, overdue, check, messages, ranks, changes, lookups }
+        Executed { achieved, serving, keys, used, overdue, check, ranks, changes, lookups }
     }
 }
 

@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use foldhash::HashMap;
-use raftmap::state::LEVEL_OF_CLAIMS;
 use raftmap_redis_data::command::{Wait, Wanted};
 use raftmap_redis_data::memory::UNCOUNTED_BYTES_MAX;
 use raftmap_redis_data::refusal::OUT_OF_MEMORY;
@@ -18,14 +17,11 @@ use tokio_util::sync::CancellationToken;
 use super::Origin;
 use super::runner::Runner;
 use super::upkeep::fire;
-use crate::host::{
-    HeldMemory, LinkReader, LinkWriter, ReadAndWrite, bridge, limit_bytes, sleep, spawn, spawn_blocking,
-};
+use crate::host::{HeldMemory, LinkReader, LinkWriter, bridge, limit_bytes, sleep, spawn, spawn_blocking};
 use crate::map::MapError;
 use crate::mutex::lock;
 use crate::relay::mesh::{self, Mesh};
 use crate::relay::messages::{ToFollower, ToLeader};
-use crate::relay::results::replace_booleans;
 use crate::relay::transport::{self, Inbox, MEMORY_TIMEOUT, Outbox};
 use crate::relay::units::Tables;
 use crate::unit::{self, Unit};
@@ -153,13 +149,10 @@ impl Accepted {
         units.iter().for_each(|unit| drop(unit.claim.set(Arc::clone(&claim))));
         let held =
             memory.as_ref().map(|memory| memory.hold(units.iter().map(|unit| unit.request_bytes()).sum()));
-        let mut results = match held {
+        let results = match held {
             Some(Err(_)) => vec![Err(MapError::Refused(OUT_OF_MEMORY))],
             _ => super::run(runner, runner.databases.get(database), &units, Origin::Server, None).await,
         };
-        if runner.databases.default_map().node.feature_level() < LEVEL_OF_CLAIMS {
-            results.iter_mut().flatten().flatten().flatten().for_each(replace_booleans);
-        }
         claim.keep_replies(|| unit::reply_bytes(&results));
         self.outbox.send(ToFollower::Done(number, results).encode());
         unit::free(units);

@@ -21,10 +21,10 @@ use crate::map::Map;
 use crate::unit::{Unit, UnitResult};
 
 /// The workers of a queue get this time between two large units.
-const WORKERS_TURN: Duration = Duration::from_millis(50);
+const PAUSE_FOR_WORKERS: Duration = Duration::from_millis(50);
 
 /// Waits for an earlier unit and for memory, without holding up small units.
-async fn wait_for_turn<'a>(
+async fn wait_for_permit<'a>(
     own: Option<&Reservation>,
     earlier: Option<Arc<Reserved>>,
     memory: &'a Semaphore,
@@ -35,7 +35,7 @@ async fn wait_for_turn<'a>(
     }
     let permit = memory.acquire().await.expect("it is never closed");
     if let Some(own) = own {
-        sleep(WORKERS_TURN).await;
+        sleep(PAUSE_FOR_WORKERS).await;
         own.set_waiting(false);
     }
     permit
@@ -51,10 +51,9 @@ pub(super) async fn run(
 ) -> Option<Vec<UnitResult>> {
     let units = std::slice::from_ref(unit);
     let may_conflict = unit.writes() && !unit.is_blind();
-    let needs_leader = may_conflict && map.takes_large_writes();
     // A follower has no memory for a large draft of its own while it applies one of the leader.
-    let prefers_leader = unit.writes() && size == Size::Large && map.takes_large_writes();
-    let may_forward = || (needs_leader || prefers_leader) && may_forward && unit.witness.may_forward();
+    let prefers_leader = unit.writes() && size == Size::Large;
+    let may_forward = || (may_conflict || prefers_leader) && may_forward && unit.witness.may_forward();
     if let Some(link) = runner.relay.link().filter(|_| may_forward()) {
         reservation = None;
         if let Some(results) = link.run(map.database, units).await {
@@ -63,7 +62,7 @@ pub(super) async fn run(
     }
     let named = || unit.lane_keys(map.database).take(REPORTED_KEYS_MAX);
     let reservation = reservation.or_else(|| may_conflict.then(|| runner.reservations.reserve(named())));
-    let _gathering = needs_leader.then(|| runner.relay.gather_writes());
+    let _gathering = may_conflict.then(|| runner.relay.gather_writes());
     // Otherwise it would only find out at its end that it must wait.
     let earlier = runner.reservations.before(reservation.as_ref());
     let mut awaited = may_conflict.then(|| named().find_map(|key| earlier.of_key(key))).flatten();
@@ -74,7 +73,7 @@ pub(super) async fn run(
         let at_once = memory.try_acquire().ok().filter(|_| awaited.is_none());
         let _permit = match at_once {
             Some(permit) => permit,
-            None => wait_for_turn(reservation.as_ref(), awaited.take(), memory).await,
+            None => wait_for_permit(reservation.as_ref(), awaited.take(), memory).await,
         };
         // The writes that were on their way are mostly applied after an empty transaction.
         if may_conflict && let Err(error) = map.advance_time(Bytes::from_static(b"-")).await {
@@ -85,7 +84,7 @@ pub(super) async fn run(
             match run.finish().await {
                 Progress::Done(results) => return Some(results),
                 Progress::BusyElsewhere => return None,
-                // It keeps its turn, so that it waits for nothing once it has the memory.
+                // It keeps its permit, so that it waits for nothing once it has the memory.
                 Progress::LacksMemory(bytes) => match unit.wait_for_memory(bytes).await {
                     Ok(()) => continue,
                     Err(error) => return Some(vec![Err(error)]),

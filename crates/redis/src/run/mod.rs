@@ -47,7 +47,7 @@ use self::lanes::Worker;
 use self::progress::Progress;
 use self::runner::Job;
 pub(crate) use self::runner::Runner;
-use crate::host::{ReadAndWrite, now, spawn};
+use crate::host::{now, spawn};
 use crate::map::{Map, MapError, Snapshot};
 use crate::unit::{Unit, UnitResult};
 
@@ -70,9 +70,7 @@ pub(crate) async fn run(
     mut snapshot: Option<Snapshot>,
 ) -> Vec<UnitResult> {
     let units = within_size(units, &runner.limits);
-    let levels = || units.iter().flat_map(|unit| unit.steps()).filter_map(|step| step.command.level());
-    let may_forward = origin == Origin::Client && levels().all(|level| level <= map.node.feature_level());
-    let may_forward = may_forward && (!units.iter().any(|unit| unit.has_listings()) || map.takes_turns());
+    let may_forward = origin == Origin::Client;
     let mut writes = units.iter().any(|unit| unit.writes());
     loop {
         match run_once(runner, map, units, (writes, may_forward), snapshot.take()).await {
@@ -160,7 +158,7 @@ async fn work(runner: Arc<Runner>, database: usize, worker: Worker) {
         if jobs.is_empty() {
             return;
         }
-        if batch::may_overlap(&jobs) && runner.long_commit_time().is_some() && map.takes_predecessors() {
+        if batch::may_overlap(&jobs) && runner.long_commit_time().is_some() {
             // Boxed, so that the task is small between near servers.
             let run = Box::pin(overlap::run(&runner, map, worker, jobs));
             drop(AssertUnwindSafe(run).catch_unwind().await);

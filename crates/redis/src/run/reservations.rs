@@ -1,8 +1,11 @@
 //! The keys that large units are using. It has no I/O and no clock.
 //!
-//! A large unit would conflict for ever with the workers of its queue. So it *reserves* each key that it uses, until it
-//! has ended. A unit that changes such a key is not committed: it leaves its lane, waits, and runs again. So it holds
-//! up nobody else. A large unit only waits for earlier ones, so none waits for ever.
+//! **Invariant:** a large unit waits only for earlier large units, so none waits for ever.
+//!
+//! Without reservations, a large unit would conflict again and again with the workers of its queue. So it *reserves* each
+//! key that it uses, until it has ended. For example, a script takes 2 s to move 100,000 jobs out of `queue`. Meanwhile,
+//! `LPUSH queue` is not committed: it leaves its lane, waits for the script, and runs again. `LLEN queue` and writes to
+//! other keys do not wait.
 //!
 //! Like lanes, reservations only prevent conflicts. The conditions of transactions keep results right without them.
 

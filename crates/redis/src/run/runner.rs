@@ -4,7 +4,7 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use raftmap::node::Change;
+use raftmap_node::node::Change;
 use raftmap_redis_data::draft::KeptRanks;
 use raftmap_redis_data::limits::Limits;
 use raftmap_redis_data::source::DATABASES;
@@ -28,7 +28,7 @@ const SCRIPT_THREADS_MAX: usize = 32;
 const MEDIUM_UNITS_MAX: usize = 2;
 
 /// The shortest recent commit shows the distance between the servers, and the time of a sync.
-type CommitTime = raftmap::RecentMin<Duration, 1>;
+type CommitTime = raftmap_node::RecentMin<Duration, 1>;
 
 /// With shorter commits, overlapping drafts would cost more processor time than they save.
 fn if_long(time: &CommitTime) -> Option<Duration> {

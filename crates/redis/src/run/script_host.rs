@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::users::Rights;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::command::{Command, ConnectionCommand, Outcome};
 use raftmap_redis_data::draft::Draft;
 use raftmap_redis_data::memory::meter;

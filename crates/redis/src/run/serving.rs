@@ -108,7 +108,7 @@ impl Serving {
         }
     }
 
-    /// Runs the command of a new waiter, after all earlier ones have had their turn. That reveals its errors.
+    /// Runs the command of a new waiter, after those of all earlier ones. That reveals its errors.
     pub(super) fn try_first(&mut self, draft: &mut Draft, id: WaiterId) {
         let unit =
             (!self.is_full()).then(|| self.waiters.lock().claim(id).map(|waiter| Arc::clone(&waiter.unit)));

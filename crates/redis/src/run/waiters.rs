@@ -134,7 +134,7 @@ mod tests {
 
     /// Drafts claim, conflict and commit at random, while clients come and go.
     #[test]
-    fn a_waiter_is_served_once_in_its_turn_or_leaves_unserved() {
+    fn a_waiter_is_served_once_in_order_or_leaves_unserved() {
         for seed in 0..2000 {
             let (mut rng, mut waiters) = (fastrand::Rng::with_seed(seed), Waiters::new());
             let mut model = BTreeMap::<WaiterId, Expected>::new();

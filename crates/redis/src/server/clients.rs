@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use raftmap::node::NodeId;
+use raftmap_node::node::NodeId;
 use raftmap_redis_data::command::{is, wrong_number};
 use raftmap_redis_data::refusal::{Refusal, SYNTAX};
 use raftmap_redis_data::request::integer;

@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use raftmap::node::ClusterClock;
+use raftmap_node::node::ClusterClock;
 use raftmap_redis_data::command::Outcome;
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;

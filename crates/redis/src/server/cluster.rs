@@ -4,9 +4,8 @@
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use raftmap::ReadAndWrite;
-use raftmap::node::{Node, NodeId, RedisServer};
-use raftmap::state::LEVEL_OF_TURNS;
+use raftmap_node::ReadAndWrite;
+use raftmap_node::node::{Node, NodeId, RedisServer};
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::refusal::Refusal;
 use tokio::sync::watch;
@@ -64,11 +63,6 @@ impl Cluster {
     /// Whether this server can serve requests.
     pub(crate) fn is_ready(&self) -> bool {
         *self.ready.borrow()
-    }
-
-    /// Whether this server has just started.
-    pub(crate) fn is_starting(&self) -> bool {
-        self.began.elapsed() < STARTUP_TIMEOUT
     }
 
     /// Waits until this server is ready, if it has just started.
@@ -133,11 +127,6 @@ impl Cluster {
     /// How many other servers have every committed write, as far as this one knows.
     pub(crate) async fn known_copies(&self) -> usize {
         self.node.wait_for_copies(0, Duration::ZERO).await
-    }
-
-    /// Whether all servers know the messages about scripts and copies.
-    pub(crate) fn shares_scripts_and_copies(&self) -> bool {
-        self.node.feature_level() >= LEVEL_OF_TURNS
     }
 
     /// Announces each new primary to clients, as Sentinels do, and notices when this server is cut off. Runs as long as the

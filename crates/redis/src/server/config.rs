@@ -5,17 +5,17 @@ use std::fmt;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftmap::ReadAndWrite;
-use raftmap::api::{Call, Consistency, FailureOutcome, ReadOptions};
-use raftmap::state::{LEVEL_OF_RECORDS, LEVEL_OF_TURNS, Records, RecordsChange};
+use raftmap_node::ReadAndWrite;
+use raftmap_node::api::{Call, Consistency, FailureOutcome, ReadOptions};
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::command::{is, wrong_number};
 use raftmap_redis_data::glob::matches;
 use raftmap_redis_data::notification::{Flags, InvalidFlag};
 use raftmap_redis_data::refusal::{Refusal, SYNTAX};
 use raftmap_redis_data::reply::Reply;
-use tokio::time::{sleep, timeout};
-use tracing::warn;
+use raftmap_state::redis::MAXMEMORY_KEY;
+use raftmap_state::{Records, RecordsChange};
+use tokio::time::timeout;
 
 use super::Server;
 use super::data_size::OUT_OF_MEMORY;
@@ -23,7 +23,6 @@ use crate::map::MapError;
 use crate::pubsub::store_flags;
 
 const MAXMEMORY: &str = "maxmemory";
-const MAXMEMORY_KEY: &[u8] = b"redis/maxmemory";
 const NOTIFY: &str = "notify-keyspace-events";
 
 /// The settings that cannot be changed.
@@ -42,8 +41,6 @@ const FIXED: [(&str, &str); 10] = [
 
 /// How often a server looks for settings of which no other server has told it.
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
-/// The pause between two checks of the feature level of a new cluster.
-const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 
 /// The new values of one `CONFIG SET`.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -199,39 +196,26 @@ impl Server {
         Ok(Reply::Map(requested.map(|(name, value)| (Reply::text(name), Reply::text(value))).collect()))
     }
 
-    /// `CONFIG SET`. Returns a revision with the new values, if the other servers can be told of it.
+    /// `CONFIG SET`. Returns a revision with the new values; `None` if only fixed settings were named.
     pub(crate) async fn set_settings(&self, new: &NewSettings) -> Result<Option<LogIndex>, MapError> {
         if *new == NewSettings::default() {
             return Ok(None);
         }
         self.cluster.check_ready().await.map_err(MapError::Refused)?;
-        while self.node.feature_level() < LEVEL_OF_RECORDS && self.cluster.is_starting() {
-            sleep(LEVEL_PAUSE).await;
-        }
         let mut revision = self.catch_up_with_settings(None).await?;
-        let (change, level) = (new.change_of(&self.node.records()), self.node.feature_level());
+        let change = new.change_of(&self.node.records());
         if !change.is_empty() {
-            if level < LEVEL_OF_RECORDS {
-                let reason =
-                    "ERR CONFIG SET is not available until all servers have started, and are upgraded";
-                return Err(MapError::Invalid(Refusal::new(reason)));
-            }
             self.node.change_records(change, None, self.call()).await.map_err(|failure| {
                 match failure.outcome {
                     FailureOutcome::Unknown => MapError::Unknown(failure.reason),
                     _ => failure.into(),
                 }
             })?;
-            if level < LEVEL_OF_TURNS {
-                warn!(
-                    "the Redis settings are stored, but take full effect only once all servers are upgraded"
-                );
-            }
             // The change is committed, so the client must not be told that nothing was applied.
             let unknown = |_| MapError::Unknown("the settings are stored, but this server lags".to_owned());
             revision = self.catch_up_with_settings(None).await.map_err(unknown)?;
         }
-        Ok((level >= LEVEL_OF_TURNS).then_some(revision))
+        Ok(Some(revision))
     }
 }
 

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use raftmap::state::MapSize;
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::refusal::Refusal;
+use raftmap_state::MapSize;
 use tokio::sync::{Mutex, Notify, watch};
 use tokio::time::{sleep, timeout};
 use tracing::debug;

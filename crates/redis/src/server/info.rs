@@ -3,10 +3,10 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
-use raftmap::state::MapSize;
-use raftmap::users::Rights;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::command::is;
 use raftmap_redis_data::reply::Reply;
+use raftmap_state::MapSize;
 
 use super::cluster::Primary;
 use super::data_size::EMPTY_BYTES;
@@ -146,9 +146,9 @@ fn memory_lines(server: &Server) -> Vec<String> {
     let size = &server.data_size;
     let sizes = [
         ("used_memory", size.used_bytes()),
-        ("used_memory_rss", raftmap::observe::memory_bytes().unwrap_or_default()),
+        ("used_memory_rss", raftmap_node::observe::memory_bytes().unwrap_or_default()),
         ("used_memory_peak", size.peak_bytes()),
-        ("total_system_memory", raftmap::memory::limit_bytes() as u64),
+        ("total_system_memory", raftmap_node::memory::limit_bytes() as u64),
         ("maxmemory", size.limit_bytes()),
     ];
     let lines =

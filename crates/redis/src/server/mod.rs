@@ -27,9 +27,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use raftmap::ReadAndWrite;
-use raftmap::front::{AcceptedConnection, ConnectionAcceptor};
-use raftmap::node::Node;
+use raftmap_node::front::{AcceptedConnection, ConnectionAcceptor};
+use raftmap_node::node::Node;
 use raftmap_redis_data::limits::Limits;
 use raftmap_redis_data::reply::Reply;
 
@@ -113,10 +112,6 @@ impl Server {
     /// An empty claim on the memory for drafts and replies, for a connection or for the server itself.
     pub(crate) fn claim(&self, connection: Option<&AcceptedConnection>) -> Arc<Claim> {
         Claim::new(bridge(self.acceptor.work_memory(connection)), bridge(&self.node))
-    }
-
-    pub(crate) fn feature_level(&self) -> u8 {
-        self.node.feature_level()
     }
 
     /// `CONFIG RESETSTAT`.

@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
-use raftmap::ReadAndWrite;
-use raftmap::api::Call;
-use raftmap::node::Node;
-use raftmap::state::{LEVEL_OF_RECORDS, Records, RecordsChange};
+use raftmap_node::api::Call;
+use raftmap_node::node::Node;
+use raftmap_state::{Records, RecordsChange};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
@@ -127,9 +126,7 @@ impl PrimaryNames {
             }
             let call =
                 Call { request_id: String::new(), deadline: Instant::now() + WRITE_TIMEOUT, trace: None };
-            if self.node.feature_level() < LEVEL_OF_RECORDS
-                || self.node.change_records(change, None, call).await.is_err()
-            {
+            if self.node.change_records(change, None, call).await.is_err() {
                 names.iter().for_each(|(name, user)| self.remember(name.as_bytes(), *user));
             }
             sleep(PAUSE).await;

@@ -1,8 +1,12 @@
 //! The scripts that `EVALSHA` can run. The [mesh](crate::relay::mesh) copies them to all servers.
 //!
-//! Each script has a *stamp* for when a client last sent it, and `SCRIPT FLUSH` removes those up to its own stamp. So a
-//! server that has missed a flush neither brings old scripts back, nor loses those that it has got since. A stamp is
-//! cluster time, raised where needed to keep the order of what this server has seen: a hybrid logical clock.
+//! **Invariant:** a server keeps no script whose *stamp* is at or before the last `SCRIPT FLUSH` that it knows of. The
+//! stamp says when a client last sent the script. It is cluster time, raised where needed to keep the order of what this
+//! server has seen: a hybrid logical clock.
+//!
+//! For example, all servers have script A with stamp 100. Server 3 is cut off, misses a flush at 120, and gets script B at
+//! 130. When it reconnects, it sends both scripts. The others ignore A and keep B. Server 3 learns of the flush, and
+//! removes only A.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -40,7 +44,7 @@ struct Entry {
     known: Known,
     /// Whether it was used since eviction last passed it.
     is_used: bool,
-    /// Those in whose share it is.
+    /// The users in whose shares the script counts.
     owners: Vec<u64>,
 }
 

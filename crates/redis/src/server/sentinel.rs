@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use raftmap::node::RedisServer;
+use raftmap_node::node::RedisServer;
 use raftmap_redis_data::command::{Outcome, is};
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;

@@ -4,7 +4,7 @@
 use std::net::SocketAddr;
 
 use bytes::Bytes;
-use raftmap::node::{NodeId, RedisServer};
+use raftmap_node::node::{NodeId, RedisServer};
 use raftmap_redis_data::command::{Outcome, is, wrong_number};
 use raftmap_redis_data::refusal::{Refusal, SYNTAX};
 use raftmap_redis_data::reply::Reply;

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
-use raftmap::api::Code;
+use raftmap_node::api::Code;
 use raftmap_redis_data::command::{COMMANDS, WRONG_NUMBER};
 use raftmap_redis_data::draft::Lookups;
 

@@ -6,13 +6,13 @@
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
-use raftmap::state::{AddEntry, ExtendEntry, Operation, PutEntry};
 use raftmap_redis_data::collection::Type;
 use raftmap_redis_data::command::{Command, is};
 use raftmap_redis_data::draft::can_exist;
 use raftmap_redis_data::refusal::NOT_AN_INTEGER;
 use raftmap_redis_data::reply::{OK, Reply};
 use raftmap_redis_data::request::integer;
+use raftmap_state::{AddEntry, ExtendEntry, Operation, PutEntry};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Direct {

@@ -7,7 +7,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftmap::users::Rights;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::command::{self, Command, ConnectionCommand, Reach, Run, Wait};
 use raftmap_redis_data::draft::{Caller, Draft, KeyState};
 use raftmap_redis_data::limits::{Limits, SMALL_KEYS_MAX, Size, WORD_BYTES};
@@ -144,7 +144,6 @@ pub(crate) fn caller(rights: &Arc<Rights>, is_script: bool) -> Caller {
 
 /// Stores the request that puts popped elements back. Returns the name of this receipt.
 pub(crate) fn write_receipt(draft: &mut Draft, undo: &[Bytes]) -> Option<Reply> {
-    draft.check_queues().ok()?;
     let bytes = undo.iter().map(|word| RECEIPT_WORD_BYTES + word.len()).sum::<usize>();
     let name = timers::new_receipt(draft.now_ms() + (bytes / RECEIPT_BYTES_PER_MS) as u64);
     let request = [&["rpush".into(), name.clone()], undo].concat();

@@ -1,16 +1,20 @@
-//! What shows that watched keys were not written at all. Their states do not: a key may have come and gone.
+//! Proves that the keys of a `WATCH` were not written.
 //!
-//! The client's server tracks the keys from `WATCH` on. From the last revision that it has seen, the leader confirms
-//! the absent ones, as a condition of the transaction.
+//! **Invariant:** `EXEC` fails if a watched key was written, even if the key is absent again. Comparing states is not
+//! enough for that: all absent keys have the same state.
+//!
+//! For example, a client watches the absent key `lock` at revision 100. Another one sets it at 101, and deletes it at 102.
+//! The client's server tracks the key from `WATCH` on. If it has applied 101, it discards the transaction. If it has only
+//! applied 100, the transaction gets the condition that `lock` was not written after 100, which the leader checks.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use raftmap::state::Tracked;
 use raftmap_raft::LogIndex;
+use raftmap_state::Tracked;
 
 #[derive(Default)]
 pub(crate) enum Witness {
-    /// No key is watched, or an earlier release has forwarded the unit.
+    /// No key is watched, or a follower has forwarded the unit and all its watched keys exist.
     #[default]
     None,
     Here(Box<Tracking>),

@@ -92,6 +92,7 @@ impl Batches {
         while let Some((_, bytes)) = self.unsynced.pop_front_if(|(last, _)| *last <= durable) {
             self.unsynced_bytes -= bytes;
         }
+        assert!(!self.unsynced.is_empty() || self.unsynced_bytes == 0, "synced batches still count bytes");
     }
 
     /// Whether another batch may be proposed. Only a large one may start while the servers work on another.

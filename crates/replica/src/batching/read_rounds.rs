@@ -30,7 +30,7 @@ impl ReadRounds {
     }
 
     /// Whether an overlapping round may begin now. If so, it is counted.
-    pub(crate) fn take_turn(&mut self, now_ms: u64) -> bool {
+    pub(crate) fn try_begin(&mut self, now_ms: u64) -> bool {
         if now_ms >= self.interval_end_ms {
             let interval_ms = (self.confirmation.ms().unwrap_or(0) / INTERVALS).max(1);
             (self.interval_end_ms, self.rounds_in_interval) = (now_ms + interval_ms, 0);
@@ -40,12 +40,12 @@ impl ReadRounds {
         !self.is_waiting
     }
 
-    /// Ends the wait for a turn, if any.
+    /// Ends the wait for the next interval, if any.
     pub(crate) fn end_wait(&mut self) {
         self.is_waiting = false;
     }
 
-    /// When waiting reads get their turn.
+    /// When the round of the waiting reads may begin.
     pub(crate) fn until_ms(&self) -> Option<u64> {
         self.is_waiting.then_some(self.interval_end_ms)
     }

@@ -375,7 +375,7 @@ mod tests {
 
     impl Server {
         fn new(id: u64, incarnation: u128) -> Self {
-            let peers = Peers::new(member(id, incarnation), 5);
+            let peers = Peers::new(member(id, incarnation), 1..=5);
             let join_state = JoinState::New { initial_members: initial_members() };
             let formation = Formation::new(join_state, &peers, 3);
             Self { peers, formation }
@@ -489,7 +489,7 @@ mod tests {
 
     #[test]
     fn a_single_server_forms_its_cluster_at_once() {
-        let peers = Peers::new(member(1, 10), 5);
+        let peers = Peers::new(member(1, 10), 1..=5);
         let formation = Formation::new(JoinState::Alone, &peers, 3);
         assert!(!formation.is_new());
         assert_eq!(formation.founders().map(|founders| founders.level), Some(5));

@@ -1,4 +1,4 @@
-//! The formation of a cluster without the rest of a replica, for the exhaustive search in `crates/explore`.
+//! The formation of a cluster without the rest of a replica, for the exhaustive search in `testing/explore`.
 
 use raftmap_log::FormationRecord;
 use raftmap_raft::NodeId;
@@ -22,7 +22,7 @@ fn member(node_id: NodeId, incarnation: u128) -> Member {
 
 impl Founder {
     pub fn new(id: NodeId, incarnation: u128, join_state: JoinState) -> Self {
-        let peers = Peers::new(member(id, incarnation), LEVEL_FIRST);
+        let peers = Peers::new(member(id, incarnation), LEVEL_FIRST..=LEVEL_FIRST);
         let mut this = Self { formation: Formation::new(join_state, &peers, 1), peers };
         this.share_founders();
         this

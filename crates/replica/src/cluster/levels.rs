@@ -1,36 +1,28 @@
-//! Feature levels. A leader raises the cluster's level once all members support a higher one, and no server receives
-//! entries that it does not support.
+//! Feature levels. No server receives an entry that it does not support, and no client writes below the minimum level.
 //!
-//! Each server reports the highest level of its version when it connects. Two rules protect older versions, which
-//! would exit at an unknown command. A server that does not support the applied level is refused. And an entry that
-//! raises the level is sent only to servers that support the new one, whichever leader proposed it and in whatever
-//! term.
+//! Each server reports the highest level of its version when it connects. Take a version that supports 23, and needs at
+//! least 22:
+//!
+//! | It meets | It does this |
+//! |---|---|
+//! | a server of level 21 | refuses it. To Raft, that server is cut off |
+//! | data of level 21 | as leader, raises it to 22 at once, since every server that it accepts supports 22 |
+//! | data of level 22 | as leader, raises it to 23 once all members are connected and support 23 |
+//!
+//! Two rules protect the servers of level 22, which would exit at an unknown command. They are refused once 23 is applied.
+//! And the entry that raises the level is not sent to them, whichever leader proposed it and in whatever term.
 
-use raftmap_raft::Payload;
-use raftmap_raft::live::{Body as MessageBody, Message};
-use raftmap_state::live::{Body, Command};
-use raftmap_state::{LEVEL_FIRST, LEVEL_OF_CLAIMS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_RANDOM_SESSIONS};
+use raftmap_raft::{Body as MessageBody, Message, Payload};
+use raftmap_state::{Body, Command, LEVEL_FIRST, LEVEL_OF_LARGE_WRITES};
 
-/// The level that a command requires. Commands that [`body_at`] converts for older levels require only the first.
+/// The level that a client's command requires. Those that every cluster at the minimum level takes may report a lower one.
 pub(crate) fn level_of(body: &Body) -> u8 {
     match body {
         Body::Write(write) => write.level(),
         Body::Part(_) => LEVEL_OF_LARGE_WRITES,
         Body::Commit(commit) => commit.level(),
-        Body::HoldExpiry(_) => LEVEL_OF_CLAIMS,
         Body::RaiseLevel(level) => *level,
         _ => LEVEL_FIRST,
-    }
-}
-
-/// Converts a command for a cluster of this level. If session IDs cannot be chosen by servers yet, a session gets the
-/// index of its entry as ID.
-pub(crate) fn body_at(level: u8, body: Body) -> Body {
-    match body {
-        Body::OpenDrawnSession(session) if level < LEVEL_OF_RANDOM_SESSIONS => {
-            Body::OpenSession(session.limits)
-        }
-        body => body,
     }
 }
 

@@ -3,7 +3,7 @@
 use raftmap_raft::NodeId;
 use raftmap_state::MemberAddress;
 
-/// A change of members. It needs [`raftmap_state::LEVEL_OF_RECORDS`].
+/// A change of members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MemberCall {
     /// As [`crate::RequestKind::AddMember`].

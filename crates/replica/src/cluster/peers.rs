@@ -4,9 +4,9 @@
 //! may have joined while this one was offline. Only known members can fetch snapshots or forward commands.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 
-use raftmap_raft::live::Message;
-use raftmap_raft::{LogIndex, Membership, NodeId, Term};
+use raftmap_raft::{LogIndex, Membership, Message, NodeId, Term};
 use raftmap_state::{LEVEL_FIRST, Member};
 
 use super::levels::needed_level;
@@ -60,6 +60,8 @@ pub(crate) enum Delivery {
 #[derive(Clone, Debug)]
 pub(crate) struct Peers {
     own: Peer,
+    /// Servers that support less are refused.
+    level_min: u8,
     connected: BTreeMap<NodeId, Peer>,
     /// The data directories with which the cluster formed, if known. They identify members that are not recorded in
     /// the log yet.
@@ -69,9 +71,10 @@ pub(crate) struct Peers {
 }
 
 impl Peers {
-    pub(crate) fn new(member: Member, level: u8) -> Self {
+    pub(crate) fn new(member: Member, levels: RangeInclusive<u8>) -> Self {
         Self {
-            own: Peer { member, level, forwarded: 0 },
+            own: Peer { member, level: *levels.end(), forwarded: 0 },
+            level_min: *levels.start(),
             connected: BTreeMap::new(),
             founders: BTreeMap::new(),
             new: BTreeSet::new(),
@@ -163,21 +166,21 @@ impl Peers {
     }
 
     /// The next level of the cluster: the highest that all members support, including learners, if all are connected.
-    /// Until the entries of earlier leaders are applied, the latest level in the log is unknown. A new cluster starts at
-    /// the level that all initial members supported when it formed, whether they are connected or not.
+    /// Until the entries of earlier leaders are applied, the latest level in the log is unknown. Without all members, the
+    /// level still rises to `floor`: the minimum, or what the initial members of a new cluster supported.
     pub(crate) fn level_to_raise(
         &self,
         membership: &Membership,
         view: &StateView,
         term: Term,
-        founding_level: u8,
+        floor: u8,
     ) -> Option<u8> {
         if view.level >= self.own.level || view.applied_term != term {
             return None;
         }
         let all: Option<Vec<u8>> = membership.all().into_iter().map(|id| self.level_of(id)).collect();
         let lowest = all.and_then(|all| all.into_iter().min()).unwrap_or(LEVEL_FIRST);
-        Some(lowest.max(founding_level.min(self.own.level))).filter(|level| *level > view.level)
+        Some(lowest.max(floor)).filter(|level| *level > view.level)
     }
 
     /// Whether a forwarded command is new. The network may deliver it twice or late.
@@ -255,7 +258,9 @@ impl Peers {
             return Some(Objection { reason, kind: RefusalKind::Removed });
         }
         let Some(known) = self.recorded(node_id, view).filter(|known| *known != incarnation) else {
-            return objection_to_level(node_id, peer.level, view.level);
+            return self
+                .objection_to_version(peer)
+                .or_else(|| objection_to_level(node_id, peer.level, view.level));
         };
         let reason = format!(
             "server {node_id} has another data directory than before (incarnation {incarnation:032x} instead \
@@ -264,6 +269,20 @@ impl Peers {
         );
         let kind = RefusalKind::DataLost { unused_id: self.unused_id(view), applied: view.applied };
         Some(Objection { reason, kind })
+    }
+
+    fn objection_to_version(&self, peer: &Peer) -> Option<Objection> {
+        let reason = || {
+            format!(
+                "server {} runs a version of raftmap that is too old: it supports feature level {}, but server {} \
+                 needs {}; stop all servers, and start the new version on each (docs/members.md, \"Upgrade\")",
+                peer.member.node_id,
+                peer.level,
+                self.own_id(),
+                self.level_min
+            )
+        };
+        (peer.level < self.level_min).then(|| Objection { reason: reason(), kind: RefusalKind::Temporary })
     }
 
     /// The data directory that is recorded for a member.
@@ -302,9 +321,8 @@ fn objection_to_level(id: NodeId, level: u8, needed: u8) -> Option<Objection> {
 
 #[cfg(test)]
 mod tests {
-    use raftmap_raft::live::Body as MessageBody;
-    use raftmap_raft::{Append, Entry, LogIndex, LogPosition, Payload, Term};
-    use raftmap_state::live::{Body, Command};
+    use raftmap_raft::{Append, Body as MessageBody, Entry, LogIndex, LogPosition, Payload, Term};
+    use raftmap_state::{Body, Command};
 
     use super::*;
 
@@ -331,7 +349,7 @@ mod tests {
             (Member { founding_hash: 8, ..member(3) }, 3, Some("created with other initial members")),
         ];
         for (peer, level, reason) in cases {
-            let mut peers = Peers::new(member(1), OWN_LEVEL);
+            let mut peers = Peers::new(member(1), LEVEL_FIRST..=OWN_LEVEL);
             let connected = peers.connect(peer, level, &view());
             let refused = connected.err().map(|objection| objection.reason);
             assert_eq!(refused.is_some(), reason.is_some(), "{peer:?} {refused:?}");
@@ -342,7 +360,7 @@ mod tests {
 
     #[test]
     fn a_removed_server_stays_while_it_leads() {
-        let mut peers = Peers::new(member(1), OWN_LEVEL);
+        let mut peers = Peers::new(member(1), LEVEL_FIRST..=OWN_LEVEL);
         peers.connect(member(2), OWN_LEVEL, &view()).expect("it is a member");
         let view = StateView { removed: vec![NodeId(1), NodeId(2)], ..view() };
         let unfit = |leader| {
@@ -355,7 +373,7 @@ mod tests {
 
     #[test]
     fn a_forwarded_command_is_new_once_on_each_connection() {
-        let mut peers = Peers::new(member(1), OWN_LEVEL);
+        let mut peers = Peers::new(member(1), LEVEL_FIRST..=OWN_LEVEL);
         assert!(!peers.is_new_forward(NodeId(2), 5), "it is not connected");
         peers.connect(member(2), OWN_LEVEL, &view()).expect("it is a member");
         assert_eq!(
@@ -375,7 +393,7 @@ mod tests {
                 Append { prev: LogPosition::default(), entries: vec![entry], commit: LogIndex(0), round: 1 };
             Message { term: Term(1), body: MessageBody::Append(append) }
         };
-        let mut peers = Peers::new(member(1), OWN_LEVEL);
+        let mut peers = Peers::new(member(1), LEVEL_FIRST..=OWN_LEVEL);
         peers.connect(member(2), OWN_LEVEL, &view()).expect("it is a member");
         peers.connect(member(4), 2, &view()).expect("it supports the applied level");
         let (raise, time) = (message(Body::RaiseLevel(3)), message(Body::Time));
@@ -387,18 +405,17 @@ mod tests {
 
     #[test]
     fn an_old_version_that_is_added_does_not_hold_back_the_first_level() {
-        let (mut peers, view) = (Peers::new(member(1), OWN_LEVEL), view());
+        let (mut peers, view) = (Peers::new(member(1), LEVEL_FIRST..=OWN_LEVEL), view());
         peers.connect(member(2), OWN_LEVEL, &view).expect("it is a member");
         peers.connect(member(4), 2, &view).expect("it supports the applied level");
         let membership = Membership::of_voters([1, 2, 4].map(NodeId));
-        let next_level =
-            |founding_level| peers.level_to_raise(&membership, &view, view.applied_term, founding_level);
+        let next_level = |floor| peers.level_to_raise(&membership, &view, view.applied_term, floor);
         assert_eq!([next_level(2), next_level(OWN_LEVEL)], [None, Some(OWN_LEVEL)]);
     }
 
     #[test]
     fn members_are_recorded_at_first_contact() {
-        let mut peers = Peers::new(member(1), OWN_LEVEL);
+        let mut peers = Peers::new(member(1), LEVEL_FIRST..=OWN_LEVEL);
         let membership = Membership::of_voters([1, 2, 4].map(NodeId));
         for id in [2, 4, 5] {
             peers.connect(member(id), OWN_LEVEL, &view()).expect("the server is accepted");

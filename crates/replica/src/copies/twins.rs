@@ -13,7 +13,7 @@
 //! - An address at which nobody answers counts as left. Requiring the new process there would make each new pod wait
 //!   for DNS caches.
 
-/// A random number that a server draws at each start. Servers below feature level 18 have the default.
+/// A random number that a server draws at each start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessId(pub u64);
 

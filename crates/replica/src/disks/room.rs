@@ -6,9 +6,8 @@
 //!                                       needs this server         if it is needed
 //! ```
 //!
-//! A follower protects its own disk by ignoring entries. The leader treats that like lost messages, so it also works
-//! under a leader of an earlier version. A large reserve makes a server give up leadership early, but must not stop it
-//! from following.
+//! A follower protects its own disk by ignoring entries. The leader treats that like lost messages. A large reserve
+//! makes a server give up leadership early, but must not stop it from following.
 
 use raftmap_state::DiskSpace;
 
@@ -61,7 +60,7 @@ impl Room {
     }
 
     /// Whether this server should replace a leader for its disk. It needs an eighth more space than is required, so that
-    /// disks that fill together do not take turns.
+    /// disks that fill together do not pass leadership back and forth.
     pub(crate) fn suffices_to_lead(&self) -> bool {
         self.space
             .is_some_and(|space| space.free_bytes >= space.required_bytes() + space.required_bytes() / 8)

@@ -7,7 +7,7 @@ use raftmap_raft::{LogIndex, NodeId};
 /// A connection that ends after this long without a message has timed out. Servers report at least as often.
 const SILENCE_MS: u64 = 3_000;
 
-/// A server's report about itself. Servers below feature level 16 send none, and count as healthy.
+/// A server's report about itself. Until it has sent one, it counts as healthy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Vitals {
     pub free_bytes: u64,

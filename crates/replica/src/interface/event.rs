@@ -126,7 +126,6 @@ pub enum Event {
         to: Option<NodeId>,
     },
     /// Whether clients watch a map on this server. Sent after each change; there are none at the start.
-    #[doc(hidden)]
     Watched(bool),
     /// The data directory is a copy that a leader must [repair](crate::copies::CopyStart::Repair). This event comes before
     /// the first connection.
@@ -161,7 +160,7 @@ pub struct Request {
     /// When the request fails at the latest, by [`Now::monotonic_ms`].
     pub deadline_ms: u64,
     pub kind: RequestKind,
-    /// Stored in the log together with a write or a new session, if the cluster's feature level allows it.
+    /// Stored in the log together with a write or a new session.
     pub trace: Option<TraceContext>,
 }
 
@@ -194,8 +193,7 @@ pub enum RequestKind {
         /// The version of the users.
         guard: LogIndex,
     },
-    /// Opens a session with this random ID. Ends with [`Effect::Answer`]. If the cluster's feature level is too low,
-    /// the session gets another ID.
+    /// Opens a session with this random ID. Ends with [`Effect::Answer`].
     OpenSession(SessionId),
     /// Adds a server, or changes the addresses of a member. Only the leader accepts it. The request has been
     /// validated. The server becomes a learner, and the request ends with [`Effect::Answer`]. Once the learner has

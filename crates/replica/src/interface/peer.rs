@@ -1,20 +1,12 @@
-//! Messages between replicas.
-//!
-//! Released Rust types cannot gain fields or variants. So the messages in use are exported from modules named `live`,
-//! outside the stable interface, and the released types are deprecated copies. To add a message:
+//! Messages between replicas. To add one:
 //!
 //! 1. Add a feature level, and a field in `proto/proto/peer.proto`. A special value in an existing field would hide the
 //!    message from the schema and the compiler.
-//! 2. Add a variant here or in `raft/src/message.rs`, and convert it in `raftmap/src/peers/wire`.
+//! 2. Add a variant here or in `raft/src/message.rs`, and convert it in `node/src/peers/wire`.
 //! 3. Send the message only if the cluster or the receiver has that level.
-//!
-//! Live and released messages share the types that are equal in both, such as `Forward`, `Heartbeat` and `Reason`.
-//! Before you extend such a type, leave a copy with the same name in the crate's `released.rs`, and export the original
-//! from `live`.
 
 use bytes::Bytes;
-use raftmap_raft::LogIndex;
-use raftmap_raft::live::{Body, Message};
+use raftmap_raft::{Body, LogIndex, Message};
 use raftmap_state::Answer;
 
 use crate::cluster::formation::FormationMessage;
@@ -98,7 +90,7 @@ pub struct Forward {
     /// The maximum wait for the conditions of this transaction, in milliseconds; 0 for none. Only for servers that
     /// support waits.
     pub wait_ms: u64,
-    /// The encoded [`raftmap_state::live::Command`] without a time, which the leader adds.
+    /// The encoded [`raftmap_state::Command`] without a time, which the leader adds.
     pub command: Bytes,
 }
 

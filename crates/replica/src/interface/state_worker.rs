@@ -2,9 +2,9 @@
 
 use raftmap_raft::{Entry, LogIndex, NodeId, Payload};
 use raftmap_state::limits::answer_bytes;
-use raftmap_state::live::Command;
 use raftmap_state::{
-    Awaited, ContentDigest, Engine, Member, MemberAddress, Outcome, Records, StateError, StateMachine,
+    Awaited, Command, ContentDigest, Engine, Member, MemberAddress, Outcome, Records, StateError,
+    StateMachine,
 };
 
 use super::event::Event;

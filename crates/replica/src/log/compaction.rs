@@ -206,6 +206,7 @@ impl Compaction {
     pub(crate) fn persisted(&mut self, durable: LogIndex, needed: &[LogIndex]) -> Option<LogIndex> {
         self.persisting = false;
         let index = self.compaction_index(self.limit(durable, needed));
+        assert!(index <= Some(durable), "the log would lose entries that the state does not hold durably");
         let is_kept = index < self.compaction_index(durable);
         let is_large = self.size.bytes_after(index) > self.config.start_bytes;
         self.is_extended = is_kept && is_large;

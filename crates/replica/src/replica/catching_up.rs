@@ -76,7 +76,7 @@ impl Replica {
         self.outbox.effect(Effect::FetchSnapshot { from, at_least });
     }
 
-    /// After a failed copy: the next server in turn that has applied enough. Consensus would ask the same one for ever.
+    /// After a failed copy, picks the next server by ID that has applied enough. Consensus would ask the same one.
     fn next_source(&self, at_least: LogIndex) -> Option<NodeId> {
         let failed = self.copying.failed_source()?;
         let able = self.peers.ids().filter(|id| self.reports.applied(*id) >= at_least);

@@ -109,16 +109,15 @@ impl Replica {
         self.send_formation();
     }
 
-    /// Whether a new cluster is still below the feature level that all initial members support, or lacks the identity
-    /// that comes with it.
-    pub(crate) fn is_below_founding_level(&self) -> bool {
-        self.view.level < self.founding_level()
-            || (self.missing_identity().is_some()
-                && self.founding_level() >= raftmap_state::LEVEL_OF_IDENTITY)
+    /// Whether clients must wait, because the cluster is below its [floor](Self::level_floor) or lacks its identity.
+    pub(crate) fn is_below_level_floor(&self) -> bool {
+        self.view.level < self.level_floor() || self.missing_identity().is_some()
     }
 
-    pub(super) fn founding_level(&self) -> u8 {
-        self.formation.founders().map_or(0, |founders| founders.level.min(self.config.level))
+    /// The feature level that a leader raises the cluster to without waiting for absent members.
+    pub(super) fn level_floor(&self) -> u8 {
+        let of_founders = self.formation.founders().map_or(0, |founders| founders.level);
+        of_founders.clamp(self.config.level_min, self.config.level)
     }
 
     /// Checks this server and the connected ones again after a change of the recorded members, the feature level or

@@ -1,7 +1,7 @@
-//! Compares the [histories](crate::state::history) of the servers, and withdraws this one if its leader's contradicts it.
+//! Exchanges and compares the [histories](crate::state::history) of the servers. If the leader's history contradicts
+//! this server's, this server withdraws.
 
 use raftmap_raft::NodeId;
-use raftmap_state::LEVEL_OF_TERM_HISTORY;
 
 use super::Replica;
 use crate::failure::{Failure, Reason};
@@ -10,7 +10,7 @@ use crate::interface::peer::{PeerBatch, PeerMessage};
 use crate::state::history::{Committed, History, HistoryConflict};
 
 impl Replica {
-    /// A state that may be wrong proves nothing.
+    /// Returns `None` while the state is quarantined or lost, because its history may be wrong.
     fn own_history(&self) -> Option<History> {
         let history = || History { terms: self.view.terms.clone(), last: self.view.position() };
         self.health().is_usable().then(history)
@@ -23,8 +23,7 @@ impl Replica {
     }
 
     pub(super) fn send_history(&mut self, to: NodeId) {
-        let is_understood = self.peers.level_of(to) >= Some(LEVEL_OF_TERM_HISTORY);
-        if let Some(history) = self.own_history().filter(|_| is_understood) {
+        if let Some(history) = self.own_history() {
             self.outbox.send(to, PeerMessage::History(history));
         }
     }
@@ -45,8 +44,8 @@ impl Replica {
         }
     }
 
-    /// Whether to process a batch. One of another history must not even be compared: its digests could get this
-    /// server's state replaced.
+    /// Whether to process a batch. If its sender has a contradicting history, even its digests are ignored: they
+    /// could put this server's state in quarantine.
     pub(super) fn shares_history(&mut self, from: NodeId, batch: &PeerBatch) -> bool {
         for message in &batch.messages {
             if let PeerMessage::History(history) = message {
@@ -75,7 +74,8 @@ impl Replica {
 
     /// Called when consensus has withdrawn.
     pub(super) fn withdrew(&mut self, with: NodeId) {
-        self.conflict.get_or_insert(HistoryConflict { with, committed: self.committed().last.index });
+        let committed = self.committed().last.index;
+        let reason = Reason::Conflict(*self.conflict.get_or_insert(HistoryConflict { with, committed }));
         for peer in self.peers.ids() {
             self.reports.forget(peer);
         }
@@ -83,7 +83,7 @@ impl Replica {
             self.outbox.effect(Effect::CancelSnapshot);
         }
         self.update_refusal();
-        self.fail_state_requests(Reason::StateLost);
-        self.fail_queued(&Failure::not_applied(Reason::StateLost, None));
+        self.fail_state_requests(reason);
+        self.fail_queued(&Failure::not_applied(reason, None));
     }
 }

@@ -1,10 +1,8 @@
 //! The tasks of a leader: it changes members, and proposes some commands on its own.
 
 use raftmap_raft::{ChangeRefusal, Ctx, Input, NodeId};
-use raftmap_state::live::Body;
 use raftmap_state::{
-    Answer, ClusterIdentity, LEVEL_OF_IDENTITY, LEVEL_OF_RECORDS, LEVEL_OF_TIME_OFFSETS, MapName,
-    MemberAddress, Write, WriteRequest,
+    Answer, Body, ClusterIdentity, LEVEL_FIRST, LEVEL_MIN, MapName, MemberAddress, Write, WriteRequest,
 };
 
 use super::Replica;
@@ -22,9 +20,6 @@ enum LeaderTask {
 
 impl Replica {
     pub(super) fn call_members(&mut self, now: Now, ctx: Ctx, call: MemberCall) {
-        if let Err(reason) = self.check_level(LEVEL_OF_RECORDS) {
-            return self.refuse(ctx, reason);
-        }
         match (self.cluster().reachable_leader().filter(|_| !self.raft.is_leader()), call) {
             (Some(leader), call) => self.forward_call(now, ctx, leader, call),
             (None, MemberCall::Add(member_address)) => self.add_member(now, ctx, member_address),
@@ -92,6 +87,7 @@ impl Replica {
     }
 
     fn change_members(&mut self, ctx: Ctx, next: NextMembers) {
+        assert!(self.raft.is_leader(), "only a leader changes the members");
         match self.check_change(&next) {
             Err(refusal) => self.refuse(ctx, Reason::Members(refusal)),
             Ok(()) => {
@@ -110,18 +106,18 @@ impl Replica {
     /// The next feature level of the cluster, if it can be raised now.
     pub(super) fn next_level(&self) -> Option<u8> {
         let (membership, term) = (self.raft.membership(), self.raft.term());
-        self.peers.level_to_raise(membership, &self.view, term, self.founding_level())
+        self.peers.level_to_raise(membership, &self.view, term, self.level_floor())
     }
 
-    /// The identity to propose, if the cluster's level calls for one and it has none.
+    /// The identity to propose, if the cluster has the minimum level but no identity.
     pub(super) fn missing_identity(&self) -> Option<&ClusterIdentity> {
-        let is_missing = !self.view.has_identity && self.view.level >= LEVEL_OF_IDENTITY;
+        let is_missing = !self.view.has_identity && self.view.level >= LEVEL_MIN;
         self.config.proposed_identity.as_ref().filter(|_| is_missing)
     }
 
     /// Whether the feature level is about to rise. A new leader assumes so until it has applied the entries of
-    /// earlier ones. Writes wait meanwhile: those that need the new level would be refused, and sessions would get
-    /// other IDs. They also wait for the identity, so that no client has written to a cluster that it cannot recognize.
+    /// earlier ones. Writes wait meanwhile, because those that need the new level would be refused.
+    /// They also wait for the identity, so that no client has written to a cluster that it cannot recognize.
     pub(super) fn is_raising_level(&self) -> bool {
         let may_rise = self.view.level < self.peers.own_level()
             && (self.view.applied_term != self.raft.term() || self.next_level().is_some());
@@ -162,6 +158,7 @@ impl Replica {
         if let Some(level) = self.next_level() {
             return Some(LeaderTask::Propose(Body::RaiseLevel(level)));
         }
+        self.check_level(LEVEL_FIRST).ok()?;
         if let Some(identity) = self.missing_identity() {
             // An earlier leader's identity may be in the log.
             return (self.view.applied_term == self.raft.term()).then(|| {
@@ -185,13 +182,11 @@ impl Replica {
         if let Some(next) = members::promote(ready, membership, &self.view) {
             return Some(LeaderTask::Promote(next));
         }
-        if self.view.level >= LEVEL_OF_TIME_OFFSETS
-            && let Some(offset) = self.clock.correction(now)
-        {
+        if let Some(offset) = self.clock.correction(now) {
             return Some(LeaderTask::Propose(Body::SetTimeOffset(offset)));
         }
         let is_idle = self.view.applied == self.raft.last_index() && self.queue.commands() == 0;
         let expires = self.view.next_deadline_ms.is_some_and(|deadline_ms| deadline_ms <= log_time_ms);
-        (is_idle && expires && !self.pauses_all_expiry(now)).then_some(LeaderTask::Propose(Body::Time))
+        (is_idle && expires).then_some(LeaderTask::Propose(Body::Time))
     }
 }

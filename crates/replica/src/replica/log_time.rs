@@ -1,8 +1,7 @@
 //! Log time: how this server learns it, and continues it as leader.
 
 use raftmap_raft::{LogIndex, LogPosition, NodeId, Term};
-use raftmap_state::live::Body;
-use raftmap_state::{LEVEL_OF_OUTAGES, LEVEL_OF_TIME_OFFSETS};
+use raftmap_state::{Body, LEVEL_OF_OUTAGES};
 
 use super::Replica;
 use crate::interface::event::{Notice, Now};
@@ -40,9 +39,7 @@ impl Replica {
     pub(super) fn receive_log_time(&mut self, now: Now, from: NodeId, batch: &PeerBatch, led: Option<Term>) {
         let PeerBatch { log_time_ms, applied, .. } = *batch;
         let (leader, term) = (self.raft.leader(), self.raft.term());
-        let is_old_version = || self.peers.level_of(from).is_some_and(|level| level < LEVEL_OF_TIME_OFFSETS);
         match log_time_ms {
-            0 if leader == Some(from) && is_old_version() => self.clock.forget(),
             0 => {}
             _ if leader == Some(from) && led == Some(term) => {
                 self.clock.update_from_leader(term, log_time_ms, now)
@@ -84,6 +81,7 @@ impl Replica {
         others.remove(&self.raft.id());
         let resumed = self.clock.resume(term, self.view.log_time_ms, self.view.time_offset, &others, now);
         let Some(notice) = resumed else { return false };
+        // This entry comes before the one that raises the level of old data.
         let may_have_leases = self.view.level >= LEVEL_OF_OUTAGES && self.view.next_deadline_ms.is_some();
         if may_have_leases && matches!(notice, Notice::TimeResumed { .. }) {
             self.propose_own(now, Body::Outage);

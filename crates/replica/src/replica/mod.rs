@@ -4,6 +4,7 @@
 mod catching_up;
 mod connections;
 mod histories;
+mod invariants;
 mod leading;
 mod log_time;
 mod proposing;
@@ -15,10 +16,9 @@ mod succession;
 mod turns_of_term;
 mod waiting;
 
-use raftmap_raft::live::Body;
 use raftmap_raft::{
-    Action, AppendReply, AppendResult, Ctx, Event as RaftEvent, FetchPurpose, Input, LogIndex, LogPosition,
-    NodeId, Raft, Restored,
+    Action, AppendReply, AppendResult, Body, Ctx, Event as RaftEvent, FetchPurpose, Input, LogIndex,
+    LogPosition, NodeId, Raft, Restored,
 };
 use raftmap_state::{Condition, MapName, Outcome};
 
@@ -136,7 +136,7 @@ impl Replica {
             (false, true) => StateHealth::Lost,
             (false, false) => StateHealth::Good,
         };
-        let mut peers = Peers::new(config.member, config.level);
+        let mut peers = Peers::new(config.member, config.level_min..=config.level);
         let formation = Formation::new(config.join_state.clone(), &peers, config.raft.heartbeat_ticks);
         peers.formed_with(
             formation.founders().map(|founders| founders.incarnations.clone()).unwrap_or_default(),
@@ -278,6 +278,7 @@ impl Replica {
         let (clock_ms, log_time_ms) = (now.wall_ms, log_time_ms.unwrap_or(0));
         let digests =
             if self.conflict.is_some() { PeerBatch::default() } else { self.state.own_digests(&self.view) };
+        self.check_invariants();
         self.outbox.take(&PeerBatch { clock_ms, log_time_ms, ..digests })
     }
 
@@ -513,6 +514,7 @@ impl Replica {
     }
 
     fn applied(&mut self, now: Now, outcomes: Vec<Outcome>, mut view: StateView) {
+        self.check_applied(&outcomes, &view);
         let proposals = std::mem::take(&mut self.applying);
         let mut proposals = proposals.into_iter().peekable();
         for outcome in outcomes {
@@ -632,6 +634,7 @@ impl Replica {
                 Delivery::Refuse(objection) => self.refuse_peer(to, objection),
             },
             Action::Apply { entries, proposals } => {
+                self.check_entries_to_apply(&entries, &proposals);
                 self.applying = proposals;
                 self.stalls.applying(entries.len(), now.monotonic_ms);
                 self.outbox.effect(Effect::Apply(entries));
@@ -644,6 +647,7 @@ impl Replica {
             }
             Action::FetchSnapshot { from, at_least } => self.fetch_snapshot(now, from, at_least),
             Action::Install { state, position } => {
+                assert!(position.index >= self.view.applied, "a snapshot would undo applied entries");
                 self.state_started_at = position;
                 let notices = self.state.snapshot_installing();
                 self.handle_state_notices(notices);

@@ -1,16 +1,14 @@
 //! The last step before the log: a leader's commands pass the [turns](crate::turns), and get their time.
 
 use raftmap_raft::{Ctx, Input};
-use raftmap_state::live::{Body, Command};
-use raftmap_state::{LEVEL_OF_CLAIMS, MapName, Outcome, TraceContext, Write};
+use raftmap_state::{Body, Command, MapName, Outcome, TraceContext, Write};
 
 use super::Replica;
 use super::turns_of_term::{Leading, Ticket};
-use crate::cluster::levels::body_at;
 use crate::failure::{Failure, Reason};
 use crate::interface::event::Now;
 use crate::requests::pending::{Origin, Stage, is_renewal};
-use crate::turns::{Admitted, Proposal, TurnTime, Turns, expire_with_all_maps};
+use crate::turns::{Admitted, Proposal, TurnTime, Turns};
 
 /// A held command is refused this long before its deadline. If a follower reached the deadline first, it would have to
 /// report an unknown outcome.
@@ -18,14 +16,11 @@ const REFUSAL_AHEAD_MS: u64 = 300;
 
 impl Replica {
     /// Proposes a command, at once or after the turn that holds it.
-    pub(super) fn propose(&mut self, now: Now, ctx: Ctx, mut body: Body, trace: Option<TraceContext>) {
+    pub(super) fn propose(&mut self, now: Now, ctx: Ctx, body: Body, trace: Option<TraceContext>) {
         if let Some(write) = self.joinable(ctx, &body)
             && self.retries.join(ctx, write, self.requests.guard(ctx))
         {
             return self.requests.set_stage(ctx, Stage::Proposed);
-        }
-        if self.view.level < LEVEL_OF_CLAIMS {
-            expire_with_all_maps(&mut body);
         }
         let now_ms = now.monotonic_ms;
         let (peer, until_ms) = self.requests.get(ctx).map_or((None, now_ms), |pending| {
@@ -82,14 +77,9 @@ impl Replica {
         held
     }
 
-    /// Older servers cannot hold expiry in one map alone.
-    pub(super) fn pauses_all_expiry(&self, now: Now) -> bool {
-        self.view.level < LEVEL_OF_CLAIMS && !self.held_expiry(now).is_empty()
-    }
-
     /// Logs the ceilings that time has passed or turns have lifted, so that they precede the next stamp.
     fn log_ceilings(&mut self, now: Now) {
-        if self.view.level < LEVEL_OF_CLAIMS || !self.turns.are_active() {
+        if !self.turns.are_active() {
             return;
         }
         let ceilings = self.held_expiry(now);
@@ -109,6 +99,7 @@ impl Replica {
     }
 
     fn propose_or_hold(&mut self, now: Now, proposal: Proposal<Ticket>) {
+        debug_assert!(self.raft.is_leader(), "only a leader proposes");
         self.end_earlier_turns();
         self.log_ceilings(now);
         let (index, time) = (self.raft.last_index().next(), self.turn_time(now));
@@ -117,9 +108,8 @@ impl Replica {
             Err(proposal) => return self.hold(*proposal),
         };
         self.pacing.proposed(body.size_bytes(), !is_renewal(&body));
-        let (stamped_time_ms, trace) = (self.log_time_to_send_ms(now), self.supported_trace(trace));
-        let command = Command { stamped_time_ms, trace, body: body_at(self.view.level, body) };
-        let encoded = command.encode_as_leader(self.requests.guard(ctx), self.pauses_all_expiry(now));
+        let command = Command { stamped_time_ms: self.log_time_to_send_ms(now), trace, body };
+        let encoded = command.encode_guarded(self.requests.guard(ctx));
         self.requests.set_stage(ctx, Stage::Proposed);
         self.raft.step(Input::Propose { ctx, command: encoded.clone() });
         if self.raft.last_index() >= index {
@@ -162,7 +152,7 @@ impl Replica {
     pub(super) fn refuse_long_held(&mut self, now: Now) {
         let Some(Leading { turns, .. }) = &mut self.turns.0 else { return };
         for Proposal { ticket: (ctx, _), .. } in turns.take_overdue(now.monotonic_ms) {
-            self.refuse(ctx, Reason::Overloaded { limit: 0 });
+            self.refuse(ctx, Reason::Held);
         }
     }
 

@@ -1,9 +1,13 @@
-//! Whether this server would serve a request now. All ports and health checks ask here.
+//! Decides whether this server would serve a request now. All ports and health checks ask here.
 //!
-//! A server that is not ready is in one of two situations. Either it or its cluster is about to become ready, or no other
-//! server can do better; its clients may then wait. Or other servers probably serve; then it has a
-//! [refusal](Replica::refusal), and sends its clients and their watches away at once. The leader never lags, so that
-//! overload leaves at least one server ready.
+//! A server that is not ready treats its clients in one of two ways:
+//!
+//! | situation | example | clients |
+//! |---|---|---|
+//! | other servers probably serve | this follower lags by 3 s | get a [refusal](Replica::refusal) at once |
+//! | no other server can do better | a short election is under way | may wait |
+//!
+//! **Invariant:** a leader never counts as lagging, so overload leaves at least one server ready.
 
 use raftmap_raft::NodeId;
 
@@ -21,7 +25,7 @@ impl Replica {
 
     /// Why this server cannot serve requests. It needs working stages, a readable state that has recovered, and a
     /// leader that it is close to. It stays ready during a short election, because requests wait for the next leader. A
-    /// new cluster must also have reached the feature level that all initial members support.
+    /// new or upgraded cluster must also have raised its feature level.
     pub(super) fn unready(&self) -> Option<Unready> {
         if self.limits.is_shutting_down() {
             return Some(Unready::Fails(Reason::ShuttingDown));
@@ -44,8 +48,8 @@ impl Replica {
         if self.recovery.target().is_some() {
             return Some(Unready::Recovering);
         }
-        if self.is_below_founding_level() {
-            return Some(Unready::Forming(self.founding_level()));
+        if self.is_below_level_floor() {
+            return Some(Unready::Forming(self.level_floor()));
         }
         if !self.raft.is_leader() && self.lag.distance() != Distance::Close {
             return Some(Unready::Behind);
@@ -95,9 +99,8 @@ impl Replica {
     /// Refuses a request that would hang. A stale read needs no leader, and may lag.
     pub(super) fn check_refusal(&self, is_stale_read: bool) -> Result<(), Reason> {
         match self.refusal {
-            // This type cannot grow. The server's own clients receive the refusal as the reason.
-            Some(Unready::Conflict(_)) => Err(Reason::StateLost),
-            Some(Unready::Behind) if !is_stale_read => Err(Reason::StateLost),
+            Some(Unready::Conflict(conflict)) => Err(Reason::Conflict(conflict)),
+            Some(Unready::Behind) if !is_stale_read => Err(Reason::Lags),
             _ => Ok(()),
         }
     }
@@ -139,7 +142,7 @@ impl Replica {
         self.outbox.notice(refusal.map_or(Notice::RefusalEnded, Notice::Refusing));
         if self.refusal == Some(Unready::Behind) {
             for (_, ctx) in self.requests.linearizable_reads() {
-                self.refuse(ctx, Reason::StateLost);
+                self.refuse(ctx, Reason::Lags);
             }
         }
     }

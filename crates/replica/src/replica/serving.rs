@@ -2,13 +2,12 @@
 
 use bytes::Bytes;
 use raftmap_raft::{Ctx, FailReason, Input, LogIndex, NodeId, Outcome};
-use raftmap_state::live::{Body, Command, DecodedCommand};
 use raftmap_state::validate::check_member_address;
-use raftmap_state::{Answer, LEVEL_OF_RECORDS, LEVEL_OF_TRACES, NewSession, TraceContext};
+use raftmap_state::{Answer, Body, Command, DecodedCommand, NewSession, TraceContext};
 
 use super::Replica;
 use crate::batching::pacing::FollowerRole;
-use crate::cluster::levels::{body_at, level_of};
+use crate::cluster::levels::level_of;
 use crate::cluster::member_call::MemberCall;
 use crate::failure::{Failure, Reason};
 use crate::interface::event::{Effect, Now, Request, RequestKind};
@@ -55,7 +54,6 @@ impl Replica {
             RequestKind::OpenSession(session_id) => {
                 let (limits, in_use_ms) = (self.config.session_limits, self.config.session_in_use_ms);
                 let session = NewSession { session_id, limits, in_use_ms };
-                // `body_at` converts the command if the feature level does not allow random IDs yet.
                 self.queue.push_command(ctx, Body::OpenDrawnSession(session), trace);
             }
             RequestKind::AddMember(member_address) => self.add_member(now, ctx, member_address),
@@ -151,9 +149,9 @@ impl Replica {
         self.outbox.send(from, PeerMessage::ForwardReply(ForwardReply { sequence, result }));
     }
 
-    /// Whether the cluster has the feature level that a command needs.
+    /// Whether the cluster has the feature level that a command needs, and the minimum level.
     pub(super) fn check_level(&self, level: u8) -> Result<(), Reason> {
-        if level <= self.view.level { Ok(()) } else { Err(Reason::Unsupported) }
+        if level.max(self.config.level_min) <= self.view.level { Ok(()) } else { Err(Reason::Unsupported) }
     }
 
     fn leads_member(&self, id: NodeId) -> bool {
@@ -191,8 +189,8 @@ impl Replica {
         self.gathering_writes.end();
         if let Some(leader) = self.cluster().reachable_leader() {
             self.submit_reads(now);
-            // The format of forwarded commands depends on the feature level.
-            if !self.is_below_founding_level() {
+            // A leader of the previous release would refuse them, or convert them to the old level.
+            if !self.is_below_level_floor() {
                 self.forward_all(now, leader);
             }
         }
@@ -209,7 +207,7 @@ impl Replica {
         let (waiting, in_flight) = (self.queue.reads(), self.requests.confirming());
         if waiting > 0 && self.is_quorum_distant() {
             self.gathering_reads.end();
-            return self.read_rounds.take_turn(now.monotonic_ms);
+            return self.read_rounds.try_begin(now.monotonic_ms);
         }
         waiting == 0
             || !self.raft.is_leader()
@@ -259,9 +257,10 @@ impl Replica {
             && self.may_take_command()
             && let Some((ctx, Command { body, trace, .. })) = self.queue.pop_command()
         {
-            let Some(pending) = self.requests.get(ctx) else { continue };
-            let level = level_of(&body).max(pending.guard.map_or(0, |_| LEVEL_OF_RECORDS));
-            if let Err(reason) = self.check_level(level) {
+            if self.requests.get(ctx).is_none() {
+                continue;
+            }
+            if let Err(reason) = self.check_level(level_of(&body)) {
                 self.refuse(ctx, reason);
                 continue;
             }
@@ -303,7 +302,7 @@ impl Replica {
                 self.refuse(ctx, Reason::NoLeader);
                 continue;
             }
-            self.forward(now, ctx, leader, body_at(self.view.level, body), trace, 0);
+            self.forward(now, ctx, leader, body, trace, 0);
         }
     }
 
@@ -318,7 +317,7 @@ impl Replica {
         trace: Option<TraceContext>,
         wait_ms: u64,
     ) {
-        let command = Command { stamped_time_ms: None, trace: self.supported_trace(trace), body };
+        let command = Command { stamped_time_ms: None, trace, body };
         let command = command.encode_guarded(self.requests.guard(ctx));
         let timeout_ms = self.requests.remaining_ms(ctx, now.monotonic_ms);
         let sequence = self.requests.forward(ctx, leader);
@@ -331,11 +330,6 @@ impl Replica {
         let sequence = self.requests.forward(ctx, leader);
         let forwarded = ForwardedCall { sequence, timeout_ms, call };
         self.outbox.send(leader, PeerMessage::MemberCall(Box::new(forwarded)));
-    }
-
-    /// Drops the trace context if the cluster's feature level does not allow it in the log.
-    pub(super) fn supported_trace(&self, trace: Option<TraceContext>) -> Option<TraceContext> {
-        trace.filter(|_| self.view.level >= LEVEL_OF_TRACES)
     }
 
     /// As leader, proposes a command without a client's request.

@@ -1,10 +1,8 @@
 //! Disk space as a matter of the cluster: when puts are refused, and how a server with little [room](crate::disks::room)
 //! catches up.
 
-use raftmap_raft::live::{Body as MessageBody, Message};
-use raftmap_raft::{Entry, Input, LogIndex, NodeId, Payload};
-use raftmap_state::DiskSpace;
-use raftmap_state::live::{Body, Command};
+use raftmap_raft::{Body as MessageBody, Entry, Input, LogIndex, Message, NodeId, Payload};
+use raftmap_state::{Body, Command, DiskSpace};
 
 use super::Replica;
 use crate::disks::room::Fit;
@@ -53,7 +51,7 @@ impl Replica {
 
     /// Why the leader refuses what makes the map larger. All servers store the same keys, so its index stands for theirs.
     pub(super) fn space_refusal(&self) -> Option<Reason> {
-        self.disk_refusal().or(self.room.is_index_full.then_some(Reason::INDEX_FULL))
+        self.disk_refusal().or(self.room.is_index_full.then_some(Reason::IndexFull))
     }
 
     /// The refusal if the leader's disk is nearly full, or that of a server that is needed for a majority.

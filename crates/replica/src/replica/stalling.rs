@@ -34,15 +34,14 @@ impl Replica {
 
     /// Refuses a read that would hang, so that its client tries another server at once.
     pub(super) fn check_stall(&self, linearizable: bool) -> Result<(), Reason> {
-        let hangs = match self.stall() {
-            None => false,
-            Some(Stall::Reads) => true,
-            Some(Stall::Log | Stall::Applying | Stall::Space) => {
+        let Some(stall) = self.stall() else { return Ok(()) };
+        let hangs = match stall {
+            Stall::Reads => true,
+            Stall::Log | Stall::Applying | Stall::Space => {
                 linearizable && self.view.applied < self.raft.commit().max(self.reports.highest_applied())
             }
         };
-        // This type cannot grow. The server's own clients receive the stall as the reason.
-        if hangs { Err(Reason::StateLost) } else { Ok(()) }
+        if hangs { Err(Reason::Stalled(stall)) } else { Ok(()) }
     }
 
     /// The latest report of a server, which may be this one.

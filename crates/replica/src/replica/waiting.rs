@@ -1,8 +1,7 @@
-//! Decides on which server transactions wait for their conditions, and when they are tried; see [`crate::requests::waits`].
+//! Moves waiting transactions to the leader, and decides when it tries them; see [`crate::requests::waits`].
 
 use raftmap_raft::{Ctx, NodeId, Outcome};
-use raftmap_state::live::Body;
-use raftmap_state::{LEVEL_OF_RENEWALS, LEVEL_OF_WAITS, Refusal, TraceContext, Write, WriteRequest};
+use raftmap_state::{Body, Refusal, TraceContext, Write, WriteRequest};
 
 use super::Replica;
 use crate::cluster::levels::level_of;
@@ -31,14 +30,6 @@ impl Replica {
         self.requests.set_stage(ctx, Stage::Waiting);
     }
 
-    /// The server at which transactions wait: the leader or, if its version does not support that, this one. `None`
-    /// if there is no reachable leader.
-    fn server_for_waits(&self) -> Option<NodeId> {
-        let leader = self.cluster().reachable_leader()?;
-        let supports_waits = self.peers.level_of(leader).is_some_and(|level| level >= LEVEL_OF_WAITS);
-        Some(if supports_waits { leader } else { self.raft.id() })
-    }
-
     /// Moves waiting transactions to the server where they must wait, and tries those whose conditions hold. Runs
     /// before anything else is proposed.
     pub(super) fn advance_waits(&mut self, now: Now) {
@@ -49,7 +40,7 @@ impl Replica {
             self.requests.set_stage(ctx, Stage::Queued);
             self.admit_command(ctx, wait.body, wait.trace);
         }
-        let wait_server = self.server_for_waits();
+        let wait_server = self.cluster().reachable_leader();
         if wait_server == Some(self.raft.id()) {
             self.waits.unassigned().into_iter().for_each(|ctx| self.waits.wait_here(ctx));
             self.try_waits(now);
@@ -77,19 +68,18 @@ impl Replica {
     /// Whether the feature level is about to rise. Transactions may need the new level, so they wait for it even if
     /// their conditions hold.
     pub(super) fn is_level_due(&self) -> bool {
-        if self.raft.is_leader() { self.is_raising_level() } else { self.is_below_founding_level() }
+        if self.raft.is_leader() { self.is_raising_level() } else { self.is_below_level_floor() }
     }
 
-    /// Proposes the transactions that may succeed now. A follower forwards them, if the leader's version does not
-    /// support waits.
+    /// At the leader: proposes the transactions that may succeed now.
     fn try_waits(&mut self, now: Now) {
-        let leads = self.raft.is_leader();
         // After a leadership transfer, the next leader tries them.
-        let is_transferring = leads && self.raft.transfer_target().is_some();
-        if self.is_level_due() || is_transferring || !self.health().is_usable() {
-            return;
-        }
-        if leads && !self.knows_log_time(now) {
+        let is_transferring = self.raft.transfer_target().is_some();
+        if self.is_raising_level()
+            || is_transferring
+            || !self.health().is_usable()
+            || !self.knows_log_time(now)
+        {
             return;
         }
         // If a transaction is refused, the next one with the same conditions can be tried.
@@ -102,29 +92,11 @@ impl Replica {
 
     fn try_wait(&mut self, now: Now, ctx: Ctx) {
         let Some(wait) = self.waits.get(ctx) else { return };
-        let (body, trace) = (self.awaited(wait.body.clone()), wait.trace.clone());
-        let leads = self.raft.is_leader();
+        let (body, trace) = (awaited(wait.body.clone()), wait.trace.clone());
         let has_space = self.check_space(&body);
-        if let Err(reason) = self.check_level(level_of(&body)).and(has_space) {
-            self.refuse(ctx, reason);
-        } else if leads {
-            self.propose(now, ctx, body, trace);
-        } else if let Some(leader) = self.cluster().reachable_leader() {
-            self.forward(now, ctx, leader, body, trace, 0);
-        }
-    }
-
-    /// Converts a transaction into one that is refused, and not recorded in its session, if its conditions do not hold.
-    /// If the cluster's feature level is too low, the transaction stays as it is, and its response may say that the
-    /// conditions failed.
-    fn awaited(&self, body: Body) -> Body {
-        match body {
-            Body::Write(Write { request: WriteRequest::Txn(txn), map, session, answer_bytes_max })
-                if self.view.level >= LEVEL_OF_RENEWALS =>
-            {
-                Body::Write(Write { request: WriteRequest::AwaitedTxn(txn), map, session, answer_bytes_max })
-            }
-            body => body,
+        match self.check_level(level_of(&body)).and(has_space) {
+            Ok(()) => self.propose(now, ctx, body, trace),
+            Err(reason) => self.refuse(ctx, reason),
         }
     }
 
@@ -246,6 +218,16 @@ impl Replica {
                 _ => {}
             }
         }
+    }
+}
+
+/// Converts a transaction into one that is refused, and not recorded in its session, if its conditions do not hold.
+fn awaited(body: Body) -> Body {
+    match body {
+        Body::Write(Write { request: WriteRequest::Txn(txn), map, session, answer_bytes_max }) => {
+            Body::Write(Write { request: WriteRequest::AwaitedTxn(txn), map, session, answer_bytes_max })
+        }
+        body => body,
     }
 }
 

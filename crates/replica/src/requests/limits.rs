@@ -1,6 +1,6 @@
 //! Limits on pending requests and queued bytes.
 
-use raftmap_state::live::Body;
+use raftmap_state::Body;
 
 use crate::config::ReplicaConfig;
 use crate::failure::Reason;

@@ -11,8 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use foldhash::fast::FixedState;
 use raftmap_raft::{Ctx, LogIndex, NodeId, Outcome};
-use raftmap_state::live::{Body, Command};
-use raftmap_state::{Operation, Refusal, TraceContext, Write, WriteRequest, versioned};
+use raftmap_state::{Body, Command, Operation, Refusal, TraceContext, Write, WriteRequest, versioned};
 
 use crate::failure::{Failure, Reason};
 
@@ -186,6 +185,10 @@ impl Requests {
 
     /// Marks a request as forwarded to `to`, and returns its sequence number.
     pub(crate) fn forward(&mut self, ctx: Ctx, to: NodeId) -> u64 {
+        assert!(
+            self.get(ctx).is_some_and(|it| it.origin == Origin::Client),
+            "only a client's request is forwarded"
+        );
         let sequence = self.next_sequence;
         self.next_sequence += 1;
         self.set_stage(ctx, Stage::Forwarded { to, sequence });
@@ -351,6 +354,13 @@ impl Requests {
     pub(crate) fn len(&self) -> usize {
         self.pending.len()
     }
+
+    /// Each request is counted or indexed for one stage at most.
+    pub(crate) fn check_invariants(&self) {
+        let counts = [self.proposed, self.confirming, self.awaiting.len(), self.forwarded.len()];
+        let counted = counts.into_iter().fold(0, usize::saturating_add);
+        assert!(counted <= self.len(), "the stages count {counts:?} of {} requests", self.len());
+    }
 }
 
 /// Requests that wait to be proposed, forwarded or confirmed. Reads have their own queue, since they need no space in
@@ -418,6 +428,11 @@ impl Queue {
     /// The size of the queued keys and values.
     pub(crate) fn command_bytes(&self) -> usize {
         self.command_bytes
+    }
+
+    pub(crate) fn check_invariants(&self) {
+        assert!(self.commands() > 0 || self.command_bytes == 0, "an empty queue counts bytes");
+        assert!(self.urgent_bytes <= self.command_bytes, "the urgent commands are larger than all commands");
     }
 
     /// Removes and returns all requests.

@@ -1,7 +1,9 @@
-//! Lets the retry of a large write wait for the entry of its earlier attempt.
+//! Lets the retry of a large write wait for the entry of its earlier attempt, instead of adding a second entry.
 //!
-//! On a slow link, a client's attempt can end before its entry has reached the followers. An entry for the retry would
-//! wait behind that one, and so be later still. The session would give it the same result anyway.
+//! **Invariant:** a retry joins only an entry with the same session, sequence and request, so it gets the same result.
+//!
+//! For example, a write takes 8 s to reach the followers, and its client retries after 5 s. A second entry would wait
+//! behind the first, and commit at 16 s. The joined retry gets its result at 8 s.
 
 use std::collections::BTreeMap;
 

@@ -2,8 +2,7 @@
 //!
 //! They wait at the leader. After each batch of entries, its state machine reports which conditions hold
 //! ([`Awaited`]). The leader proposes the waiting transactions before any later request, so also before requests of
-//! clients that already know of the change. If the leader's version does not support this, transactions wait at the
-//! servers that received them, which forward them when they may succeed.
+//! clients that already know of the change.
 //!
 //! A *subscription* asks the state machine to report when conditions hold, or when a transaction was applied. To *try*
 //! a transaction is to propose or forward it; if its conditions fail when it is applied, it waits again.
@@ -18,8 +17,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use foldhash::fast::FixedState;
 use raftmap_raft::{Ctx, NodeId};
-use raftmap_state::live::Body;
-use raftmap_state::{Awaited, Condition, MapName, Operation, TraceContext, Txn, Write, WriteRequest};
+use raftmap_state::{Awaited, Body, Condition, MapName, Operation, TraceContext, Txn, Write, WriteRequest};
 
 use crate::interface::event::Effect;
 
@@ -364,6 +362,19 @@ impl Waits {
 
     pub(crate) fn take_effects(&mut self) -> Vec<Effect> {
         std::mem::take(&mut self.effects)
+    }
+
+    /// Each transaction has one location, and leaves nothing behind.
+    pub(crate) fn check_invariants(&self) {
+        let located = self.tried.saturating_add(self.unassigned.len() + self.here.len());
+        assert!(located <= self.len(), "{located} of {} transactions have a location", self.len());
+        if self.all.is_empty() {
+            assert!(self.bytes == 0, "no transaction waits, but {} bytes are counted", self.bytes);
+            debug_assert!(
+                self.groups.is_empty() && self.outcomes.is_empty(),
+                "a subscription outlasts its waits"
+            );
+        }
     }
 }
 

@@ -1,15 +1,20 @@
-//! Finds the servers whose applied entries contradict this server's; see [`raftmap_state::TermHistory`].
+//! Finds the servers whose applied entries contradict this server's, which a rolled-back disk can cause.
 //!
-//! Consensus notices a contradiction only in entries that both logs still have. So servers also tell each other their
-//! terms: when they connect, when a term begins, and with each offer of a snapshot. Servers that contradict each other
-//! exchange nothing else. The one that finds the other leading its cluster withdraws.
+//! **Invariant:** once two servers know that their histories contradict each other, they ignore each other's messages.
+//!
+//! For example, server 1 has applied entry 90 in term 2. Server 2 reports that term 3 began at entry 41, so it lacks
+//! the entries 41 to 90 of server 1. If server 2 leads the cluster, server 1 *withdraws*: it stops serving and keeps
+//! its data.
+//!
+//! Consensus notices a contradiction only in entries that both logs still have. So servers also send each other their
+//! [`TermHistory`]: when they connect, when a term begins, and with each offer of a snapshot.
 
 use std::collections::BTreeMap;
 
 use raftmap_raft::{LogIndex, LogPosition, NodeId};
 use raftmap_state::TermHistory;
 
-/// The entries that a server has applied.
+/// The terms of the entries that a server has applied, and the last of these entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     pub terms: TermHistory,
@@ -33,11 +38,12 @@ pub struct HistoryConflict {
 /// What this server knows to be committed.
 pub(crate) struct Committed {
     pub(crate) applied: History,
-    /// The last committed entry, which it may not have applied yet.
+    /// The last committed entry, which this server may not have applied yet.
     pub(crate) last: LogPosition,
 }
 
 impl Committed {
+    /// Whether one server has an entry that the other can never have, or two leaders began the same term.
     fn contradicts(&self, other: &History) -> bool {
         let History { terms, last: applied } = &self.applied;
         other.terms.excludes(other.last, self.last)
@@ -68,7 +74,7 @@ impl Histories {
         self.0.get(&peer).is_some_and(|(_, contradicts)| !contradicts)
     }
 
-    /// Returns the servers that were not known to contradict this one before.
+    /// Compares all histories with `own`, and returns the servers that contradict it for the first time.
     pub(crate) fn compare(&mut self, own: &Committed) -> Vec<NodeId> {
         let mut found = Vec::new();
         for (peer, (history, contradicts)) in &mut self.0 {

@@ -1,8 +1,11 @@
-//! Decides whether a follower is close enough to its leader to serve requests.
+//! Decides whether a follower is close enough to its leader to serve requests. Its *lag* is the time for which it has
+//! lacked an entry that the leader has applied, or has waited for a read index.
 //!
-//! Its *lag* is the time for which it has lacked an entry that the leader has applied, or has waited for the index of a
-//! read. It is measured against what the leader has applied, not against what is committed. So a write that takes long on
-//! all servers makes none of them lag, and a client is only sent away if another server would serve it sooner.
+//! **Invariant:** a follower lags only behind what its leader has applied, not behind what is committed. So a write
+//! that is slow on all servers makes none of them lag.
+//!
+//! For example, a follower learns at 10 s that the leader has applied entry 500. If it still lacks that entry at 13 s,
+//! it refuses requests. It serves again once its lag is at most 1 s, but not before 15 s.
 
 use std::collections::VecDeque;
 
@@ -10,18 +13,18 @@ use raftmap_raft::LogIndex;
 
 /// With at most this lag, a server has caught up.
 pub(crate) const CLOSE_MS: u64 = 1_000;
-/// From this lag on, it refuses requests until it has caught up.
+/// From this lag on, a server refuses requests until it has caught up.
 const BEHIND_MS: u64 = 3_000;
-/// From this lag on, it goes by its oldest read. On a slow link, one read can wait for several large entries in a row.
+/// From this lag on, the age of the oldest read counts as lag, too. On a slow link, a read can wait for several entries.
 const DELAYED_MS: u64 = 500;
-/// A server that has fallen behind stays so for at least this time, so that health checks notice one that keeps doing so.
+/// A server that has fallen behind refuses requests for at least this time, so that health checks notice it.
 const AWAY_MS: u64 = 2_000;
 /// The least time between two marks.
 const MARK_MS: u64 = 100;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Distance {
-    /// It has no leader, or has not reached what the leader had applied when it found it.
+    /// The server has no leader, or has not caught up since it found one.
     #[default]
     Unknown,
     Close,
@@ -35,7 +38,7 @@ pub(crate) struct Progress {
     /// What the leader has applied or, without one, the most that another server has. 0 if unknown.
     pub(crate) target: LogIndex,
     pub(crate) has_leader: bool,
-    /// Whether it has applied no entry of the current term.
+    /// Whether this server has applied no entry of the current term.
     pub(crate) lacks_term: bool,
     pub(crate) awaits_read_index: bool,
     pub(crate) copies_snapshot: bool,
@@ -45,12 +48,12 @@ pub(crate) struct Progress {
 pub(crate) struct Lag {
     /// Targets that this server has not reached, each with the time when it learned of it.
     marks: VecDeque<(LogIndex, u64)>,
-    /// Since when reads wait, without any reply.
+    /// Since when reads have waited without any reply from the leader.
     reads_since_ms: Option<u64>,
-    /// When it may next look for its oldest read, which takes time.
+    /// The earliest time of the next search for the oldest read, which visits all requests.
     look_ms: u64,
     away_until_ms: u64,
-    /// Since when it has had a leader, but no entry of that leader's term to serve from.
+    /// Since when this server has had a leader, but no entry of that leader's term to serve from.
     lacks_term_since_ms: Option<u64>,
     is_late_for_term: bool,
     distance: Distance,
@@ -124,7 +127,7 @@ impl Lag {
         self.marks.iter_mut().rev().take_while(is_lowered).for_each(|(index, _)| *index = target);
         let reached = self.marks.partition_point(|(index, _)| *index <= applied);
         self.marks.drain(..reached);
-        // Of the marks that are too old, the latest says all.
+        // Of the marks that are older than `BEHIND_MS`, only the latest matters.
         while self.marks.get(1).is_some_and(|(_, at_ms)| at_ms + BEHIND_MS <= now_ms) {
             self.marks.pop_front();
         }

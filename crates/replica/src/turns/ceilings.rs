@@ -18,11 +18,11 @@
 use raftmap_raft::LogIndex;
 use raftmap_state::{Claim, MapName, TurnId};
 
-/// A turn for overdue keys need not wait for a map that is this late. Short turns can then run at once.
+/// A turn may begin while the expiry of its map is at most this late. So short turns need not wait for each other.
 const LATE_MS_MAX: u64 = 50;
 
-/// After a turn of at least the first length, a ceiling that was reached stays for as long again, but at most for the
-/// second one. Owners of locks may have waited for other writes, and need time to send their renewals.
+/// A ceiling that time has passed outlasts its turn by a *grace period*, in which owners of locks can send renewals. A
+/// turn of 80 ms gets none, one of 300 ms gets 300 ms, and one of 2 s gets 500 ms.
 const GRACE_MS_MIN: u64 = 100;
 const GRACE_MS_MAX: u64 = 500;
 
@@ -39,18 +39,18 @@ pub struct TurnTime {
 struct Ceiling {
     map: MapName,
     cluster_ms: u64,
-    /// What the turn has asked for. The state machine raises it to where the map is. That is `cluster_ms`, unless the
-    /// term has just begun and expiry still pauses.
+    /// The ceiling that the turn asked for, which goes to the log. The state machine raises it to the map's expiry time.
+    /// The result is `cluster_ms`, unless expiry still pauses at the start of the term.
     asked_ms: u64,
     owner: Owner,
-    /// Whether a command has held its map since time has passed it.
+    /// Whether a hold was logged for its map after time passed this ceiling.
     is_logged: bool,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 enum Owner {
     Turn(TurnId),
-    /// It begins when the entry `last` is applied, which takes long for a large write.
+    /// The grace period begins when the entry `last` is applied, which takes long for a large write.
     Grace {
         last: LogIndex,
         length_ms: u64,
@@ -77,7 +77,7 @@ impl Ceilings {
         claim.expiring.iter().any(|(map, first_ms)| self.ceiling_ms(map, *first_ms, now) < earliest_ms)
     }
 
-    /// Keys that have expired stay so. Those that are overdue last, or the turn would lose when they go.
+    /// A ceiling is never before the time that its map has reached, because expired keys cannot return.
     fn ceiling_ms(&self, map: &MapName, first_expiry_ms: u64, now: TurnTime) -> u64 {
         first_expiry_ms.saturating_sub(1).max(self.time_in(map, now))
     }
@@ -110,7 +110,7 @@ impl Ceilings {
         }
     }
 
-    /// Stops the maps of all ceilings where they are, since their times are those before a correction of cluster time.
+    /// Moves all ceilings to the present after a correction of cluster time, which has made their times meaningless.
     pub(super) fn stop_at(&mut self, now: TurnTime) {
         for ceiling in &mut self.0 {
             ceiling.cluster_ms = now.cluster_ms.saturating_sub(1);

@@ -24,8 +24,7 @@ mod tests;
 
 use bytes::Bytes;
 use raftmap_raft::{LogIndex, NodeId};
-use raftmap_state::live::Body;
-use raftmap_state::{Blocks, Claim, MapName, SessionTag, Turn, TurnId, TurnStep, Unwritten, Written};
+use raftmap_state::{Blocks, Body, Claim, MapName, SessionTag, Turn, TurnId, TurnStep, Unwritten, Written};
 
 use self::ceilings::Ceilings;
 pub use self::ceilings::TurnTime;
@@ -85,16 +84,6 @@ impl<T> Proposal<T> {
 
     fn is_held_by(&self, claim: &Claim) -> bool {
         self.written.as_ref().is_some_and(|written| claim.read.holds(written))
-    }
-}
-
-/// For a cluster that can only pause expiry as a whole: gives all turns their ceilings in the same map. Turns in two maps
-/// could otherwise take over from each other, and pause it for ever.
-pub(crate) fn expire_with_all_maps(body: &mut Body) {
-    if let Body::Commit(commit) = body
-        && let Some(Turn { step: TurnStep::Begin(claim), .. }) = &mut commit.turn
-    {
-        claim.expiring.iter_mut().for_each(|(map, _)| *map = MapName::default());
     }
 }
 
@@ -212,7 +201,8 @@ impl<T> Turns<T> {
                 self.running[own].heard_ms = now.monotonic_ms;
             }
             (Some(Turn { id, step: TurnStep::Begin(claim) }), None) => {
-                debug_assert!(!self.running.iter().any(|other| other.claim.may_collide(&claim)));
+                debug_assert!(self.running.iter().all(|it| it.id != id), "a turn begins twice");
+                debug_assert!(!self.running.iter().any(|it| it.claim.may_collide(&claim)), "turns overlap");
                 self.ceilings.add(id, &claim, now, waited_ms);
                 let began_ms = now.monotonic_ms;
                 self.running.push(Running {
@@ -349,6 +339,8 @@ impl<T> Turns<T> {
     }
 
     pub fn take_held(&mut self) -> Vec<Proposal<T>> {
+        let bytes = || self.held.iter().map(|held| held.body.size_bytes()).sum::<usize>();
+        debug_assert_eq!(self.held_bytes, bytes(), "the held commands are miscounted");
         self.held_bytes = 0;
         std::mem::take(&mut self.held)
     }

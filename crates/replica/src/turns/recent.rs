@@ -4,8 +4,7 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
-use raftmap_state::live::Command;
-use raftmap_state::{Unwritten, Written};
+use raftmap_state::{Command, Unwritten, Written};
 
 /// A condition on an earlier revision fails, and its transaction takes a turn.
 const WRITES_MAX: usize = 4096;

@@ -1,5 +1,4 @@
-use raftmap_state::live::Command;
-use raftmap_state::{ExtendEntry, KeyRange, Operation, PackedTxn, Scope, SessionId, StageId};
+use raftmap_state::{Command, ExtendEntry, KeyRange, Operation, PackedTxn, Scope, SessionId, StageId};
 
 use super::*;
 
@@ -209,22 +208,6 @@ fn overlapping_turns_cannot_stop_expiry_for_ever() {
     leader.send("end", end(2));
     leader.send("end", end(4));
     assert_eq!((leader.log[6].as_str(), leader.expired_ms()), ("overdue*", 84));
-}
-
-#[test]
-fn before_an_upgrade_is_finished_turns_of_all_maps_let_expiry_resume() {
-    let mut leader = Leader::new();
-    for (id, map) in [(1, "left"), (2, "right")] {
-        let mut scope = Scope::default();
-        scope.add_keys(&MapName::new(map).unwrap(), &["a".into()]);
-        let mut body = Body::Commit(
-            begin_with(id, Claim::exclusive(scope)).into_commit(MapName::default()).unwrap().into(),
-        );
-        expire_with_all_maps(&mut body);
-        leader.send_body(map, body);
-        leader.pass(60);
-    }
-    assert_eq!(leader.log(), "left");
 }
 
 /// Turns of any length arrive for ever, for overdue keys and for others.

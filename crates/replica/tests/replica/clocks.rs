@@ -1,10 +1,9 @@
 //! Wrong wall clocks: keys expire after the right time, and clients see real time again once the clocks are right.
 
 use raftmap_raft::NodeId;
-use raftmap_replica::live::PeerBatch;
-use raftmap_replica::{Event, Notice};
+use raftmap_replica::{Event, Notice, PeerBatch};
 use raftmap_state::versioned::{Request, Write};
-use raftmap_state::{Get, LEVEL, LEVEL_OF_RENEWALS, Record, WriteRequest};
+use raftmap_state::{Get, LEVEL, Record, WriteRequest};
 
 use crate::common::{Cluster, Completion, change, put_with_ttl};
 
@@ -203,24 +202,4 @@ fn a_lease_survives_each_outage_at_which_the_clocks_jump_ahead() {
         assert_eq!(leases_after(&mut cluster, 4_000), [1], "outage {outage}");
     }
     assert_eq!(leases_after(&mut cluster, 20_000), [0; 0]);
-}
-
-/// Below this level, the times that clients see cannot be corrected.
-#[test]
-fn keys_expire_in_time_below_the_level_of_clock_corrections() {
-    let mut cluster =
-        Cluster::with(3, |config| raftmap_replica::ReplicaConfig { level: LEVEL_OF_RENEWALS, ..config });
-    cluster.now.wall_ms = START_MS;
-    cluster.ahead_ms = (1..=3).map(|id| (id, HOUR_MS)).collect();
-    put(&mut cluster, "long", 60_000);
-    cluster.ahead_ms.clear();
-    assert_keys_expire_on_time(&mut cluster, "all clocks were set back");
-    assert!(get(&mut cluster, "long").is_some());
-    assert!(error_ms(&mut cluster) > 3_000_000);
-    (1..=3).for_each(|id| cluster.restart_with(id, LEVEL));
-    cluster.until("the new level", |cluster| {
-        cluster.nodes.values().all(|server| server.worker.view().level == LEVEL)
-    });
-    cluster.pass(5_000);
-    assert!(error_ms(&mut cluster) < 1_000);
 }

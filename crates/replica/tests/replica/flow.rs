@@ -3,8 +3,7 @@
 use std::collections::VecDeque;
 
 use raftmap_raft::{Config, Ctx, NodeId};
-use raftmap_replica::live::PeerBatch;
-use raftmap_replica::{Event, ReplicaConfig};
+use raftmap_replica::{Event, PeerBatch, ReplicaConfig};
 use raftmap_state::{ExtendEntry, Operation, Txn, WriteRequest, versioned};
 
 use crate::common::{Cluster, Completion, TICK_MS, change};

@@ -7,8 +7,7 @@ use raftmap_raft::{Base, Entry, GroupId, LogIndex, NodeId, Payload, Term};
 use raftmap_replica::{
     DigestKind, Event, Notice, ReplicaConfig, RequestKind, StateDigest, StateHealth, StateWorker, StopKind,
 };
-use raftmap_state::live::{Body, Command};
-use raftmap_state::{Answer, LEVEL_OF_SCANS, MemoryEngine, StateMachine};
+use raftmap_state::{Answer, Body, Command, LEVEL_OF_SCANS, MemoryEngine, StateMachine};
 
 const SCAN_EVERY_MS: u64 = 2_000;
 
@@ -124,6 +123,7 @@ fn a_scan_in_the_middle_of_a_batch_covers_the_state_at_its_entry() {
 fn scans_wait_until_all_members_support_them() {
     let mut cluster = Cluster::with(3, |config| ReplicaConfig {
         level: if config.raft.id == NodeId(1) { LEVEL_OF_SCANS - 1 } else { LEVEL_OF_SCANS },
+        level_min: LEVEL_OF_SCANS - 1,
         scan_every_ms: Some(SCAN_EVERY_MS),
         ..config
     });

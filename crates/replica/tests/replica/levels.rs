@@ -1,27 +1,25 @@
 //! Feature levels: a level is raised once all members support it, and no server receives entries that it does not
 //! support.
 
-use std::num::NonZeroU64;
-
-use crate::common::{self, Cluster, Completion, member, member_address};
+use crate::common::{Cluster, Completion, member, member_address};
 use bytes::Bytes;
 use raftmap_raft::{NodeId, Payload};
-use raftmap_replica::live::{PeerBatch, PeerMessage};
-use raftmap_replica::{Event, Forward, ForwardReply, Notice, Reason, ReplicaConfig, RequestKind};
-use raftmap_state::live::{Body, Command};
+use raftmap_replica::{
+    Event, Forward, ForwardReply, Notice, PeerBatch, PeerMessage, Reason, ReplicaConfig, RequestKind,
+};
 use raftmap_state::{
-    AddEntry, Answer, LEVEL, LEVEL_FIRST, MapName, Operation, SessionId, TraceContext, Txn, Write,
-    WriteRequest,
+    AddEntry, Answer, Body, Command, LEVEL, LEVEL_FIRST, LEVEL_MIN, MapName, Operation, SessionId, Txn,
+    Write, WriteRequest,
 };
 
 /// Longer than any automatic step takes.
 const LONG_MS: u64 = 10_000;
 
-/// Three servers whose versions support these levels.
+/// Three servers whose versions support these levels, and all lower ones.
 fn cluster(levels: [u8; 3]) -> Cluster {
     Cluster::with(3, |config| {
         let position = usize::try_from(config.raft.id.0).unwrap() - 1;
-        ReplicaConfig { level: levels[position], ..config }
+        ReplicaConfig { level: levels[position], level_min: LEVEL_FIRST, ..config }
     })
 }
 
@@ -125,63 +123,44 @@ fn an_unreachable_member_holds_back_the_level() {
     cluster.until("the level to rise", raised);
 }
 
-fn traces(cluster: &Cluster, id: u64) -> Vec<TraceContext> {
-    let trace = |payload: &Payload| match payload {
-        Payload::Command(bytes) => Command::trace_of(bytes),
-        _ => None,
-    };
-    cluster.nodes[&id].log.iter().filter_map(|entry| trace(&entry.payload)).collect()
-}
-
-/// Covers clients of the leader and of a follower. Below the level, requests are carried out without a trace.
-#[test]
-fn traces_are_stored_once_all_members_support_them() {
-    let mut cluster = cluster([LEVEL, LEVEL, LEVEL_FIRST]);
-    let leader = elect_one_of(&mut cluster, LEVEL, [LEVEL, LEVEL, LEVEL_FIRST]);
-    let follower = 3 - leader;
-    let trace = |number: u64| {
-        let span_id = NonZeroU64::new(number).unwrap();
-        TraceContext::new(span_id.into(), span_id)
-    };
-    let put = |cluster: &mut Cluster, id, number| {
-        let written = cluster.request_traced(id, LONG_MS, common::put("a", "1"), Some(trace(number)));
-        cluster.settle();
-        assert!(matches!(cluster.completion_of(written), Completion::Answered(Answer::Put(_))));
-    };
-    put(&mut cluster, leader, 1);
-    put(&mut cluster, follower, 2);
-    cluster.restart_with(3, LEVEL);
-    cluster.until("the level to rise", raised);
-    assert!((1..=3).all(|id| traces(&cluster, id).is_empty()));
-    put(&mut cluster, leader, 3);
-    put(&mut cluster, follower, 4);
-    cluster.pass(LONG_MS);
-    for id in 1..=3 {
-        assert_eq!(traces(&cluster, id), [trace(3), trace(4)], "server {id}");
+/// A cluster with data of the first level, in which these servers have restarted with today's version.
+fn old_cluster_with_upgraded(ids: &[u64]) -> Cluster {
+    let mut cluster = cluster([LEVEL_FIRST; 3]);
+    let leader = cluster.elect();
+    cluster.put(leader, "old", "1");
+    cluster.pass(1_000);
+    for id in ids {
+        cluster.server(*id).config.level_min = LEVEL_MIN;
+        cluster.restart_with(*id, LEVEL);
     }
+    cluster
 }
 
-/// Covers clients of the leader and of a follower. Below the level, the ID is the index of an entry.
 #[test]
-fn sessions_get_their_random_ids_once_all_members_support_them() {
-    let mut cluster = cluster([LEVEL, LEVEL, LEVEL_FIRST]);
-    let leader = elect_one_of(&mut cluster, LEVEL, [LEVEL, LEVEL, LEVEL_FIRST]);
-    let follower = 3 - leader;
-    let open = |cluster: &mut Cluster, id, random| {
-        let kind = RequestKind::OpenSession(SessionId::random(random));
-        let opened = cluster.request(id, LONG_MS, kind);
-        cluster.settle();
-        match cluster.completion_of(opened) {
-            Completion::Answered(Answer::SessionOpened(opened)) => opened.session_id,
-            other => panic!("{other:?}"),
-        }
-    };
-    assert!(!open(&mut cluster, leader, 1).is_random());
-    assert!(!open(&mut cluster, follower, 2).is_random());
-    cluster.restart_with(3, LEVEL);
-    cluster.until("the level to rise", raised);
-    assert_eq!(open(&mut cluster, leader, 3), SessionId::random(3));
-    assert_eq!(open(&mut cluster, follower, 4), SessionId::random(4));
+fn a_server_below_the_minimum_is_refused_with_the_upgrade_steps() {
+    let mut cluster = old_cluster_with_upgraded(&[1]);
+    cluster.settle();
+    let refused = &cluster.nodes[&1].refused;
+    assert_eq!(Vec::from_iter(refused.iter().map(|(id, _)| id.0)), [2, 3]);
+    assert!(refused.iter().all(|(_, reason)| reason.contains("stop all servers")), "{refused:?}");
+    assert!(!cluster.nodes[&1].replica.is_ready());
+}
+
+#[test]
+fn a_majority_raises_old_data_to_the_minimum_before_the_first_write() {
+    let mut cluster = old_cluster_with_upgraded(&[1, 2]);
+    cluster.isolate(3);
+    // The first level would give these sessions other IDs.
+    let opened =
+        [1, 2].map(|id| (id, cluster.request(id, LONG_MS, RequestKind::OpenSession(SessionId::random(id)))));
+    cluster.until("the minimum level", |cluster| levels(cluster) == [LEVEL_MIN, LEVEL_MIN, LEVEL_FIRST]);
+    cluster.pass(1_000);
+    for (id, ctx) in opened {
+        let Completion::Answered(Answer::SessionOpened(opened)) = cluster.completion_of(ctx) else {
+            panic!("{:?}", cluster.completion_of(ctx))
+        };
+        assert_eq!(opened.session_id, SessionId::random(id));
+    }
 }
 
 #[test]

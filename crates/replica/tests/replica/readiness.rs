@@ -44,7 +44,7 @@ fn a_follower_that_lags_refuses_all_but_stale_reads_until_it_has_caught_up() {
     let refused = [waiting, cluster.read(slow, "k"), cluster.put(slow, "k", "v")];
     let stale = cluster.read_with(slow, "k", false, LogIndex(0));
     cluster.settle();
-    assert_eq!(refused.map(|ctx| cluster.failure_of(ctx).reason), [Reason::StateLost; 3]);
+    assert_eq!(refused.map(|ctx| cluster.failure_of(ctx).reason), [Reason::Lags; 3]);
     assert!(matches!(cluster.completion_of(stale), Completion::Read(_)));
 
     cluster.server(slow).slow_state = false;

@@ -3,8 +3,7 @@
 use crate::common::{Cluster, Completion, states_differ};
 use bytes::Bytes;
 use raftmap_raft::{Base, LogIndex, NodeId, Outcome};
-use raftmap_replica::live::PeerBatch;
-use raftmap_replica::{DigestKind, Event, Notice, Reason, RequestKind, StateDigest, StateHealth};
+use raftmap_replica::{DigestKind, Event, Notice, PeerBatch, Reason, RequestKind, StateDigest, StateHealth};
 use raftmap_state::{Answer, SessionId};
 
 /// A cluster with its leader and its followers.

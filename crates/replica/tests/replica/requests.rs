@@ -7,8 +7,10 @@ use crate::common::{
 };
 use bytes::Bytes;
 use raftmap_raft::{Config, LogIndex, NodeId, Outcome, Term};
-use raftmap_replica::live::{PeerBatch, PeerMessage};
-use raftmap_replica::{Effect, Event, Forward, ForwardReply, Reason, ReplicaConfig, RequestKind, StopKind};
+use raftmap_replica::{
+    Effect, Event, Forward, ForwardReply, PeerBatch, PeerMessage, Reason, ReplicaConfig, RequestKind,
+    StopKind,
+};
 use raftmap_state::{Answer, Delete, DiskSpace, Put, PutAnswer, PutEntry, WriteRequest};
 
 fn read_value(cluster: &Cluster, ctx: raftmap_raft::Ctx) -> Option<&[u8]> {
@@ -578,9 +580,9 @@ fn a_leader_that_leads_again_does_not_wait_for_batches_that_were_replaced() {
 #[test]
 fn a_server_with_a_foreign_state_exits_once_its_log_is_repaired() {
     for (applied_term, exits) in [(Term(0), false), (Term(9), true)] {
-        // Later versions tell their histories first, and the server withdraws before the repair.
-        let level = raftmap_state::LEVEL_OF_TERM_HISTORY - 1;
-        let mut cluster = Cluster::with(3, |config| ReplicaConfig { level, ..config });
+        // With the histories of the others, the server would withdraw before the repair.
+        let mut cluster = Cluster::new(3);
+        cluster.loses_histories = true;
         cluster.replace_by_damaged(3, applied_term);
         for other in [1, 2] {
             cluster.connect(3, other);

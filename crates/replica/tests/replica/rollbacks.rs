@@ -67,7 +67,10 @@ fn assert_keeps_its_data(cluster: &mut Cluster, [keeper, rolled_back, offline]: 
         cluster.read_with(keeper, "lost", false, LogIndex(0)),
     ];
     cluster.settle();
-    assert_eq!(requests.map(|ctx| cluster.failure_of(ctx).reason), [Reason::StateLost; 3]);
+    std::assert_matches!(
+        requests.map(|ctx| cluster.failure_of(ctx).reason),
+        [Reason::Conflict(_), Reason::Conflict(_), Reason::Conflict(_)]
+    );
 
     assert_eq!(cluster.server(offline).replica.term(), term, "the others are not disturbed");
     write(cluster, rolled_back, "k", 1);

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use raftmap_raft::{Ctx, LogIndex, NodeId, Outcome};
-use raftmap_replica::{Event, Reason, ReplicaConfig, RequestKind};
+use raftmap_replica::{Event, Reason, RequestKind};
 use raftmap_state::{
-    Answer, Condition, Delete, Expected, LEVEL, LEVEL_OF_WAITS, MapName, Operation, PutEntry, Records,
-    RecordsChange, Refusal, SessionId, SessionTag, Txn, TxnAnswer, Write, WriteRequest,
+    Answer, Condition, Delete, Expected, LEVEL, MapName, Operation, PutEntry, Records, RecordsChange,
+    Refusal, SessionId, SessionTag, Txn, TxnAnswer, Write, WriteRequest,
 };
 
 use crate::common::{Cluster, Completion, change, put, put_with_ttl};
@@ -232,25 +232,6 @@ fn waits_end_with_their_client_or_connection() {
     let before = cluster.nodes[&leader].log.len();
     write_at(&mut cluster, leader, delete("lock"));
     assert_eq!(cluster.nodes[&leader].log.len(), before + 1, "no transaction takes the lock");
-}
-
-#[test]
-fn transactions_wait_at_their_own_servers_while_the_leader_is_older() {
-    let mut cluster = Cluster::with(3, |config| {
-        let is_old = config.member.node_id != NodeId(1);
-        ReplicaConfig { level: LEVEL_OF_WAITS - u8::from(is_old), ..config }
-    });
-    cluster.elect();
-    cluster.event(1, Event::TransferLeadership { to: None });
-    cluster.until("an older version leads", |cluster| cluster.leader().is_some_and(|leader| leader != 1));
-    let leader = cluster.elect();
-    cluster.pass(1_000);
-    write_at(&mut cluster, leader, put("lock", "1"));
-    let waiting = wait_at(&mut cluster, 1, when("lock", Expected::Exists(false), "lock"), LONG_MS);
-    assert_eq!(cluster.nodes[&leader].replica.status().waits, 0);
-    write_at(&mut cluster, leader, delete("lock"));
-    cluster.until("the lock is taken", is_ended(waiting));
-    assert!(response(&cluster, waiting).succeeded);
 }
 
 #[test]

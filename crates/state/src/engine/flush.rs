@@ -15,7 +15,7 @@ use crate::format::table;
 use crate::model::level::LEVEL_OF_VALUE_FILES;
 
 /// Writes rows with ascending keys to one tree.
-pub(super) trait TableWriter {
+pub trait TableWriter {
     /// Adds a row; `None` marks it as removed.
     fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), EngineError>;
 
@@ -24,7 +24,7 @@ pub(super) trait TableWriter {
 }
 
 /// One flush, or the ingestion of a snapshot. There is only one at a time.
-pub(super) struct Flush<W> {
+pub struct Flush<W> {
     rows: W,
     history: W,
     last_history_key: Vec<u8>,
@@ -33,17 +33,12 @@ pub(super) struct Flush<W> {
 }
 
 impl<W: TableWriter> Flush<W> {
-    pub(super) fn new(rows: W, history: W) -> Self {
+    pub fn new(rows: W, history: W) -> Self {
         Self { rows, history, last_history_key: Vec::new(), level: 0 }
     }
 
     /// Adds a row. Keys must ascend among the rows of history, and among all others.
-    pub(super) fn add(
-        &mut self,
-        store: &ValueStore,
-        key: &[u8],
-        value: Option<&[u8]>,
-    ) -> Result<(), EngineError> {
+    pub fn add(&mut self, store: &ValueStore, key: &[u8], value: Option<&[u8]>) -> Result<(), EngineError> {
         match value {
             _ if layout::is_history(key) => {
                 key.clone_into(&mut self.last_history_key);
@@ -61,12 +56,7 @@ impl<W: TableWriter> Flush<W> {
     }
 
     /// Adds a row of a snapshot, which holds all its values.
-    pub(super) fn add_portable(
-        &mut self,
-        store: &ValueStore,
-        key: &[u8],
-        row: Bytes,
-    ) -> Result<(), EngineError> {
+    pub fn add_portable(&mut self, store: &ValueStore, key: &[u8], row: Bytes) -> Result<(), EngineError> {
         let values = store.of(Owner::Versions);
         let may_file = self.level >= LEVEL_OF_VALUE_FILES;
         let row = if may_file { layout::stored_row(key, row, |value| values.append(value)) } else { row };
@@ -74,7 +64,7 @@ impl<W: TableWriter> Flush<W> {
         self.add(store, key, Some(&row))
     }
 
-    pub(super) fn finish(mut self, store: &ValueStore) -> Result<(), EngineError> {
+    pub fn finish(mut self, store: &ValueStore) -> Result<(), EngineError> {
         let before = store.marker().clone();
         let value_ends = [store.of(Owner::Maps).sync()?, store.of(Owner::Versions).sync()?];
         let last_history_key = before.last_history_key.clone().max(self.last_history_key.into());

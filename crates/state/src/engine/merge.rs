@@ -6,13 +6,13 @@ use super::{Row, RowChange};
 use crate::error::EngineError;
 
 /// A row in a source; `None` as value: the row was removed.
-pub(crate) type SourceRow = Result<RowChange, EngineError>;
+pub type SourceRow = Result<RowChange, EngineError>;
 
 /// A source: rows sorted by key, without duplicates.
-pub(crate) type Source = Box<dyn DoubleEndedIterator<Item = SourceRow> + Send>;
+pub type Source = Box<dyn DoubleEndedIterator<Item = SourceRow> + Send>;
 
 /// The first row of each key in any source, sorted by key.
-pub(super) struct Merged {
+pub struct Merged {
     sources: Vec<PeekableSource>,
 }
 
@@ -24,25 +24,25 @@ struct PeekableSource {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum End {
+pub enum End {
     Front,
     Back,
 }
 
 impl End {
-    pub(super) fn next<I: DoubleEndedIterator>(self, rows: &mut I) -> Option<I::Item> {
+    pub fn next<I: DoubleEndedIterator>(self, rows: &mut I) -> Option<I::Item> {
         if self == Self::Front { rows.next() } else { rows.next_back() }
     }
 }
 
 /// The row, unless it marks a removal.
-pub(super) fn existing(row: SourceRow) -> Option<Result<Row, EngineError>> {
+pub fn existing(row: SourceRow) -> Option<Result<Row, EngineError>> {
     row.map(|(key, value)| Some((key, value?))).transpose()
 }
 
 impl Merged {
     /// Earlier sources hide later ones.
-    pub(super) fn new(sources: impl IntoIterator<Item = Source>) -> Self {
+    pub fn new(sources: impl IntoIterator<Item = Source>) -> Self {
         let peekable = |source: Source| PeekableSource { source: source.fuse(), front: None, back: None };
         Self { sources: sources.into_iter().map(peekable).collect() }
     }

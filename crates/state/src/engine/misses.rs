@@ -1,4 +1,9 @@
 //! Lets a thread read keys only from memory and the page cache, while the disk loads what is missing.
+//!
+//! **Invariant:** an [`attempt`] that has missed anything returns no result, so no caller sees a partial read.
+//!
+//! For example, a get needs a block that is not cached. The first attempt makes the disk load it, and returns a
+//! [`Miss`]. The thread serves other reads, and then tries again. It can pass that miss to wait for this one block.
 
 use std::cell::Cell;
 
@@ -7,7 +12,7 @@ use std::cell::Cell;
 pub struct Miss(Place);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Place {
+pub enum Place {
     Block {
         table: u64,
         offset: u64,
@@ -43,7 +48,7 @@ thread_local! {
 /// # Errors
 /// If something else had to come from the disk. `read` then gets an error that [says so](crate::EngineError::is_miss).
 pub fn attempt<T>(awaited: Option<Miss>, read: impl FnOnce() -> T) -> Result<T, Miss> {
-    /// Also after a panic, since the thread may belong to a pool.
+    /// Restores the outer attempt even after a panic, because the thread may belong to a pool.
     struct Restore(Option<Attempt>);
     impl Drop for Restore {
         fn drop(&mut self) {
@@ -56,7 +61,7 @@ pub fn attempt<T>(awaited: Option<Miss>, read: impl FnOnce() -> T) -> Result<T, 
     ATTEMPT.get().and_then(|attempt| attempt.first_miss).map_or(Ok(result), Err)
 }
 
-/// A first [`attempt`].
+/// Runs an [`attempt`] that waits for nothing. Returns `None` after a miss.
 pub fn without_waiting<T>(read: impl FnOnce() -> T) -> Option<T> {
     attempt(None, read).ok()
 }
@@ -66,20 +71,20 @@ pub fn has_missed() -> bool {
     ATTEMPT.get().is_some_and(|attempt| attempt.first_miss.is_some())
 }
 
-/// Whether this thread is in an [`attempt`] that has read a table which cannot miss.
+/// Whether this thread is in an [`attempt`] that has read a table of a kind that always waits for the disk.
 pub fn may_have_waited() -> bool {
     ATTEMPT.get().is_some_and(|attempt| attempt.may_have_waited)
 }
 
-pub(super) fn note_possible_wait() {
+pub fn note_possible_wait() {
     ATTEMPT.set(ATTEMPT.get().map(|attempt| Attempt { may_have_waited: true, ..attempt }));
 }
 
-pub(super) fn may_wait(place: Place) -> bool {
+pub fn may_wait(place: Place) -> bool {
     ATTEMPT.get().is_none_or(|attempt| attempt.awaited == Some(Miss(place)))
 }
 
-pub(super) fn note_miss(place: Place) {
+pub fn note_miss(place: Place) {
     let with_miss = |it: Attempt| Attempt { first_miss: it.first_miss.or(Some(Miss(place))), ..it };
     ATTEMPT.set(ATTEMPT.get().map(with_miss));
 }

@@ -3,45 +3,33 @@
 //! Batches need not be durable at once, since the log is. After a crash, the engine has the state after *some* batch,
 //! at or after the last [`Engine::persist`], and the log is applied again from there. A batch is never visible in part.
 //!
-//! The engines of this crate store large values outside of their tables, and treat the history of the versioned map
-//! apart. [`crate::format::layout`] tells them which rows that concerns.
+//! Engines store large values outside of their tables, and treat the history of the versioned map apart.
+//! [`crate::format::layout`] tells them which rows that concerns. The crate `raftmap-state-disk` has the engine of real
+//! servers. This module has that of the simulator, and what both share.
 //!
 //! | module | task |
 //! |---|---|
-//! | `disk`, `memory` | the engine of servers, and that of the simulator |
-//! | `layers`, `lsm`, `merge` | recent rows in memory, older ones in tables on disk, and reads across both |
+//! | `memory` | the engine of the simulator |
+//! | `merge` | reads across several sources of rows |
 //! | `values`, `cleaner` | store large values in files, and free their space |
 //! | `misses` | reads that do not wait for the disk |
 //! | `flush` | writes rows to tables and value files in a safe order |
-//! | `files`, `repair`, `maps` | find damage, repair it, and tell which map a row belongs to |
-//! | `options`, `space` | settings, and when a disk is nearly full |
+//! | `maps`, `space` | which map a row belongs to, and when a disk is nearly full |
 
-mod cleaner;
-mod disk;
-mod files;
-mod flush;
-mod index_size;
-mod layers;
-mod lsm;
-pub(crate) mod maps;
+pub mod cleaner;
+pub mod flush;
+pub mod maps;
 mod memory;
-mod merge;
-mod misses;
-mod options;
-mod repair;
-pub(crate) mod space;
-mod values;
+pub mod merge;
+pub mod misses;
+pub mod space;
+pub mod values;
 
 use bytes::Bytes;
 
 pub use self::cleaner::Usage;
-pub use self::disk::{DiskEngine, DiskIngest, DiskSnapshot, FreshDiskEngine};
-pub use self::files::FileCheck;
-pub use self::lsm::directory::shadow;
 pub use self::memory::{Damage, MemoryEngine, MemoryIngest, MemorySnapshot};
 pub use self::misses::{Miss, attempt, has_missed, may_have_waited, without_waiting};
-pub use self::options::DiskOptions;
-pub use self::repair::{DamagedValue, Loss, Repair, RowCopy};
 pub use self::values::awaiting_repairs;
 pub(crate) use self::values::read_ahead::ReadAhead;
 pub(crate) use self::values::read_memory::reserve_for_read;
@@ -51,7 +39,7 @@ use crate::model::address::Address;
 
 /// A thread that writes in the background syncs after so many bytes. Otherwise it would fill the disk's queue, and the next
 /// write of the log would wait for all of that. A volume of 125 MB/s takes 8 ms for this.
-const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
+pub const UNSYNCED_BYTES_MAX: u64 = 1 << 20;
 
 /// A row that a batch sets (`Some`) or removes (`None`).
 pub type RowChange = (Bytes, Option<Bytes>);
@@ -59,7 +47,7 @@ pub type RowChange = (Bytes, Option<Bytes>);
 /// A row: key and value.
 pub type Row = (Bytes, Bytes);
 
-type BoxedRows = Box<dyn DoubleEndedIterator<Item = Result<Row, EngineError>> + Send>;
+pub type BoxedRows = Box<dyn DoubleEndedIterator<Item = Result<Row, EngineError>> + Send>;
 
 /// The storage of a state machine. Clones share it. There is one writer; any thread can read from snapshots.
 pub trait Engine: Clone + Send + Sync + 'static {
@@ -82,7 +70,6 @@ pub trait Engine: Clone + Send + Sync + 'static {
     ///
     /// # Errors
     /// As for [`Self::wait_for_room`].
-    #[doc(hidden)]
     fn wait_for_memory(&self) -> Result<(), EngineError> {
         Ok(())
     }
@@ -96,7 +83,6 @@ pub trait Engine: Clone + Send + Sync + 'static {
 
     /// Stores a value of the versioned map outside of the rows, without a disk access. It stays as long as a row holds
     /// its address, from the next commit on. `None`: this engine keeps all values in rows.
-    #[doc(hidden)]
     fn file_value(&self, _value: &[u8]) -> Option<Address> {
         None
     }
@@ -107,7 +93,6 @@ pub trait Engine: Clone + Send + Sync + 'static {
     }
 
     /// Whether the disk is nearly full. This differs between servers, so no row may depend on it.
-    #[doc(hidden)]
     fn is_nearly_full(&self) -> bool {
         false
     }
@@ -131,7 +116,6 @@ pub trait Snapshot: Send + Sync + 'static {
     ///
     /// # Errors
     /// If the disk fails or the data is corrupted.
-    #[doc(hidden)]
     fn head(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.get(key)
     }
@@ -140,7 +124,6 @@ pub trait Snapshot: Send + Sync + 'static {
     ///
     /// # Errors
     /// If the disk fails or the data is corrupted.
-    #[doc(hidden)]
     fn read_row(&self, _pointer: &[u8]) -> Result<Bytes, EngineError> {
         Err(EngineError::new("read a value", "it has no value files"))
     }
@@ -155,7 +138,6 @@ pub trait Snapshot: Send + Sync + 'static {
     ///
     /// # Errors
     /// If the disk fails or the data is corrupted.
-    #[doc(hidden)]
     fn read_values(&self, _addresses: &[Address]) -> Result<Vec<Bytes>, EngineError> {
         Err(EngineError::new("read a value", "it has no value files"))
     }
@@ -169,13 +151,11 @@ pub trait Snapshot: Send + Sync + 'static {
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static;
 
     /// Like [`Self::range`], with what [`Self::head`] returns for each row.
-    #[doc(hidden)]
     fn heads(&self, start: &[u8], end: &[u8]) -> BoxedRows {
         Box::new(self.range(start, end))
     }
 
     /// The keys of [`Self::range`], for which no value files need to be read.
-    #[doc(hidden)]
     fn keys(
         &self,
         start: &[u8],
@@ -186,7 +166,7 @@ pub trait Snapshot: Send + Sync + 'static {
     }
 }
 
-fn key_of(row: Result<Row, EngineError>) -> Result<Bytes, EngineError> {
+pub fn key_of(row: Result<Row, EngineError>) -> Result<Bytes, EngineError> {
     row.map(|(key, _)| key)
 }
 

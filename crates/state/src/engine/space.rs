@@ -11,7 +11,7 @@ pub struct DiskSpace {
     /// The free space that the server's settings reserve, in bytes.
     pub reserve_bytes: u64,
     /// What the engine is about to write by itself, in bytes: rows that are only in memory, and a merge of tables,
-    /// which frees space only at its end. See [`crate::DiskEngine::upkeep_bytes`].
+    /// which frees space only at its end.
     pub upkeep_bytes: u64,
 }
 
@@ -28,7 +28,6 @@ impl DiskSpace {
 
     /// How much is missing for a margin above the required space. If any, space is *short*: garbage and old history
     /// are freed. That takes many seconds, and the margin is for the writes meanwhile. Large files suggest many.
-    #[doc(hidden)]
     pub fn missing_bytes(&self, files_bytes: u64) -> u64 {
         let margin_bytes = self.required_bytes().max((files_bytes / 8).min(MARGIN_BYTES_MAX));
         self.required_bytes().saturating_add(margin_bytes).saturating_sub(self.free_bytes)

@@ -27,42 +27,40 @@ pub struct EngineError {
 }
 
 impl EngineError {
-    pub(crate) fn new(doing: &'static str, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
+    pub fn new(doing: &'static str, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
         Self { doing, source: source.into() }
     }
 
     /// Whether the data on disk is damaged: unreadable or corrupted. Other failures, such as a lack of memory or file
     /// descriptors, say nothing about the data.
     pub fn is_damage(&self) -> bool {
-        self.source.downcast_ref().is_some_and(is_table_damage)
+        self.source.is::<Corruption>()
             || self.source.downcast_ref().is_some_and(FileError::is_damage)
             || self.is_bad_value()
             || self.source.downcast_ref::<Arc<Self>>().is_some_and(|earlier| earlier.is_damage())
     }
 
     /// Whether a value in a file is damaged. All others can still be read.
-    #[doc(hidden)]
     pub fn is_bad_value(&self) -> bool {
         self.source.is::<BadValue>()
     }
 
-    pub(crate) fn miss() -> Self {
+    pub fn miss() -> Self {
         Self::new("read without waiting", Miss)
     }
 
     /// Whether a read [must not wait](crate::engine::without_waiting) for the disk, and would have had to. Nothing is wrong.
-    #[doc(hidden)]
     pub fn is_miss(&self) -> bool {
         self.source.is::<Miss>()
     }
 
     /// The error of a read that has found this damage in a record.
-    pub(crate) fn of_record(self, address: Address) -> Self {
+    pub fn of_record(self, address: Address) -> Self {
         Self::new("read a value", BadValue { address, key: None, cause: self.source.to_string() })
     }
 
     /// Names the key in the error of a damaged value. `key_at` returns the key for its address.
-    pub(crate) fn naming(mut self, key_at: impl FnOnce(Address) -> Option<Bytes>) -> Self {
+    pub fn naming(mut self, key_at: impl FnOnce(Address) -> Option<Bytes>) -> Self {
         if let Some(bad) = self.source.downcast_mut::<BadValue>() {
             bad.key = key_at(bad.address);
         }
@@ -70,7 +68,6 @@ impl EngineError {
     }
 
     /// Whether the disk or a quota is full.
-    #[doc(hidden)]
     pub fn is_out_of_space(&self) -> bool {
         self.has_cause(|error| {
             matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
@@ -78,7 +75,6 @@ impl EngineError {
     }
 
     /// Whether a file could not be opened, because the limit of open files is reached. No data is damaged.
-    #[doc(hidden)]
     pub fn lacks_descriptors(&self) -> bool {
         self.has_cause(is_lack)
     }
@@ -92,18 +88,10 @@ impl EngineError {
     }
 }
 
-/// See [`EngineError::is_damage`].
-fn is_table_damage(error: &lsm_tree::Error) -> bool {
-    match error {
-        // A different program version wrote it.
-        lsm_tree::Error::InvalidVersion(_) => false,
-        // lsm-tree reports corrupted tables as errors without a source. Otherwise, the file system's error decides.
-        error => match error.source() {
-            None => true,
-            Some(cause) => cause.downcast_ref().is_some_and(is_unreadable),
-        },
-    }
-}
+/// The cause of an error, if an engine has found one of its tables corrupted or unreadable.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub struct Corruption(pub Box<dyn Error + Send + Sync>);
 
 #[derive(Debug, thiserror::Error)]
 #[error("it is not in memory")]
@@ -126,14 +114,14 @@ impl fmt::Display for BadValue {
 }
 
 /// The client's key, or the name of an element, if the key of a row has it.
-pub(crate) fn key_in(row_key: &[u8]) -> Option<Bytes> {
+pub fn key_in(row_key: &[u8]) -> Option<Bytes> {
     let of_map = table::decode_map_key(row_key).map(|(_, key)| key);
     let key = of_map.or_else(|| versioned_key::current_key(row_key)).map(Bytes::copy_from_slice);
     key.or_else(|| versioned_key::deleted_key(row_key))
 }
 
 /// A key in a message.
-pub(crate) struct Quoted<'a>(pub(crate) &'a [u8]);
+pub struct Quoted<'a>(pub &'a [u8]);
 
 impl fmt::Display for Quoted<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -147,13 +135,13 @@ impl fmt::Display for Quoted<'_> {
 /// What is wrong with a file.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {cause}", path.display())]
-pub(crate) struct FileError {
+pub struct FileError {
     path: PathBuf,
     cause: Cause,
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Cause {
+pub enum Cause {
     #[error("the file is corrupted: its checksum is wrong")]
     Corrupted,
     #[error(transparent)]
@@ -161,11 +149,11 @@ pub(crate) enum Cause {
 }
 
 impl FileError {
-    pub(crate) fn of(path: &Path, cause: Cause) -> EngineError {
+    pub fn of(path: &Path, cause: Cause) -> EngineError {
         Self::while_doing("verify its files", path, cause)
     }
 
-    pub(crate) fn while_doing(doing: &'static str, path: &Path, cause: Cause) -> EngineError {
+    pub fn while_doing(doing: &'static str, path: &Path, cause: Cause) -> EngineError {
         EngineError::new(doing, Self { path: path.to_owned(), cause })
     }
 
@@ -179,7 +167,7 @@ impl FileError {
 }
 
 /// Whether the disk has lost data that it should have: a file that the engine did not remove, or part of one.
-fn is_unreadable(error: &io::Error) -> bool {
+pub fn is_unreadable(error: &io::Error) -> bool {
     let kinds = [io::ErrorKind::NotFound, io::ErrorKind::UnexpectedEof];
     error.raw_os_error() == Some(Errno::IO.raw_os_error()) || kinds.contains(&error.kind())
 }

@@ -2,7 +2,7 @@
 //!
 //! `engine` has those of the storage engines.
 
-pub(crate) mod engine;
+pub mod engine;
 
 use raftmap_raft::{GroupId, LogIndex, LogPosition};
 
@@ -64,13 +64,11 @@ pub enum StateError {
 
 impl StateError {
     /// Whether a value in a file is damaged. Only the read that needs it fails.
-    #[doc(hidden)]
     pub fn is_bad_value(&self) -> bool {
         matches!(self, Self::Engine(error) if error.is_bad_value())
     }
 
     /// See [`EngineError::lacks_descriptors`]. A read can be repeated later.
-    #[doc(hidden)]
     pub fn lacks_descriptors(&self) -> bool {
         matches!(self, Self::Engine(error) if error.lacks_descriptors())
     }

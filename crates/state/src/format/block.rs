@@ -37,7 +37,7 @@ pub(crate) enum Block {
     Messages(Vec<PublishEntry>),
     /// A transaction over several maps. It is the only block.
     Maps(Vec<MapTxn>),
-    /// They come before all operations. Needs [`crate::LEVEL_OF_SPLICES`].
+    /// They come before all operations. Needs feature level 21.
     Splices(Vec<Splice>),
 }
 

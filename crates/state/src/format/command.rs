@@ -105,7 +105,6 @@ pub struct RequestBytes {
 
 impl DecodedCommand {
     /// The version of the users under which a write was checked; see [`Command::encode_guarded`].
-    #[doc(hidden)]
     pub fn guard(&self) -> Option<LogIndex> {
         self.request.guard
     }

@@ -22,7 +22,6 @@ impl ElementChanges {
     }
 
     /// Like [`Self::new`], for an encoding of at most about this size. A buffer that grows is in memory twice.
-    #[doc(hidden)]
     pub fn with_capacity<N: AsRef<[u8]>, V: AsRef<[u8]>>(
         bytes: usize,
         changes: impl IntoIterator<Item = (N, Option<V>)>,

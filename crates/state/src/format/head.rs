@@ -15,9 +15,9 @@ use crate::model::address::Address;
 /// The row of a key, or its start if the rest is in a value file. That differs between servers, and changes with time.
 /// So nothing that is replicated may depend on more than the header, the size, and the start of the value.
 #[derive(Clone, Debug)]
-pub(crate) struct Head {
+pub struct Head {
     /// A cut value has at least 32 bytes.
-    pub(crate) start: MapRow,
+    pub start: MapRow,
     /// Where the whole row is, if `start` is cut.
     address: Option<Address>,
 }
@@ -30,7 +30,7 @@ impl From<MapRow> for Head {
 
 impl Head {
     /// Decodes what [`crate::Snapshot::head`] returns.
-    pub(crate) fn decode(stored: Bytes) -> Result<Self, DecodeError> {
+    pub fn decode(stored: Bytes) -> Result<Self, DecodeError> {
         let address = layout::address_in(&stored);
         Ok(Self { start: MapRow::decode(layout::start_of(stored))?, address })
     }

@@ -23,66 +23,66 @@ const LARGE_ROW_BYTES: usize = 1024;
 
 /// The start of a pointer. No row of a map has it, since its revision would be impossible.
 const POINTER_TAG: [u8; 8] = [u8::MAX; 8];
-pub(super) const POINTER_BYTES: usize = 20;
+pub const POINTER_BYTES: usize = 20;
 /// How much of a row follows its pointer: the longest header, and the start of the value, which has the type of a Redis
 /// key and the time of its timer.
 const START_BYTES: usize = ROW_HEADER_BYTES_MAX + 32;
-pub(crate) const ROW_HEADER_BYTES_MAX: usize = 24;
+pub const ROW_HEADER_BYTES_MAX: usize = 24;
 
 const HISTORY_KEY_BYTES: usize = 17;
 
 /// Whose values a sequence of value files holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Owner {
+pub enum Owner {
     Maps,
     Versions,
 }
 
 impl Owner {
-    pub(crate) const ALL: [Self; 2] = [Self::Maps, Self::Versions];
+    pub const ALL: [Self; 2] = [Self::Maps, Self::Versions];
 }
 
 /// The two kinds of rows, which are stored apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part {
+pub enum Part {
     Rows,
     /// These rows are added in the order of their keys, and are never changed or removed by a commit.
     History,
 }
 
-pub(crate) fn is_history(key: &[u8]) -> bool {
+pub fn is_history(key: &[u8]) -> bool {
     key.len() == HISTORY_KEY_BYTES && key[0] == HISTORY
 }
 
 /// The parts that can have rows in a range; none if it is empty.
-pub(crate) fn parts_of(start: &[u8], end: &[u8]) -> impl Iterator<Item = Part> + use<> {
+pub fn parts_of(start: &[u8], end: &[u8]) -> impl Iterator<Item = Part> + use<> {
     let has_rows = start < end && !(is_history(start) && is_history(end));
     let has_history = start < end && *start < [HISTORY + 1][..] && *end > [HISTORY][..];
     has_rows.then_some(Part::Rows).into_iter().chain(has_history.then_some(Part::History))
 }
 
 /// The feature level in a row of [`super::Applied`].
-pub(crate) fn level_in(applied: &[u8]) -> u8 {
+pub fn level_in(applied: &[u8]) -> u8 {
     applied.first().copied().unwrap_or_default()
 }
 
-pub(crate) fn is_large_map_row(level: u8, key: &[u8], row: &[u8]) -> bool {
+pub fn is_large_map_row(level: u8, key: &[u8], row: &[u8]) -> bool {
     level >= LEVEL_OF_VALUE_FILES && row.len() >= LARGE_ROW_BYTES && table::is_of_map(key)
 }
 
 /// Whether the row is that of a key, an element, or a version that a compaction has made obsolete.
-pub(crate) fn may_have_filed_value(key: &[u8]) -> bool {
+pub fn may_have_filed_value(key: &[u8]) -> bool {
     table::is_of_map(key) || key.first().is_some_and(|table| [CURRENT, DELETED].contains(table))
 }
 
-pub(super) fn put_pointer(out: &mut impl BufMut, address: Address) {
+pub fn put_pointer(out: &mut impl BufMut, address: Address) {
     out.put_slice(&POINTER_TAG);
     out.put_u64_le(address.start);
     out.put_u32_le(address.bytes);
 }
 
 /// What the table gets for a large row that is filed at this address.
-pub(crate) fn pointer(level: u8, address: Address, row: &[u8]) -> Vec<u8> {
+pub fn pointer(level: u8, address: Address, row: &[u8]) -> Vec<u8> {
     let mut pointer = Vec::with_capacity(POINTER_BYTES + START_BYTES);
     put_pointer(&mut pointer, address);
     if level >= LEVEL_OF_HEADS {
@@ -92,29 +92,29 @@ pub(crate) fn pointer(level: u8, address: Address, row: &[u8]) -> Vec<u8> {
 }
 
 /// The address in a stored row, if it is a pointer.
-pub(crate) fn pointer_of(key: &[u8], stored: &[u8]) -> Option<Address> {
+pub fn pointer_of(key: &[u8], stored: &[u8]) -> Option<Address> {
     address_in(stored).filter(|_| table::is_of_map(key))
 }
 
 /// Like [`pointer_of`], if the start of the row is missing.
-pub(crate) fn bare_pointer_of(key: &[u8], stored: &[u8]) -> Option<Address> {
+pub fn bare_pointer_of(key: &[u8], stored: &[u8]) -> Option<Address> {
     pointer_of(key, stored).filter(|_| stored.len() == POINTER_BYTES)
 }
 
 /// Like [`pointer_of`], for a row that is known to belong to a map.
-pub(crate) fn address_in(stored: &[u8]) -> Option<Address> {
+pub fn address_in(stored: &[u8]) -> Option<Address> {
     let mut rest = stored.strip_prefix(&POINTER_TAG)?;
     Some(Address { start: rest.try_get_u64_le().ok()?, bytes: rest.try_get_u32_le().ok()? })
 }
 
 /// A stored row of a map without its pointer, if it has one.
-pub(crate) fn start_of(mut stored: Bytes) -> Bytes {
+pub fn start_of(mut stored: Bytes) -> Bytes {
     stored.advance(address_in(&stored).map_or(0, |_| POINTER_BYTES));
     stored
 }
 
 /// The row that a pointer stands for, from the one in the file.
-pub(crate) fn row_of(pointer: &[u8], filed: Bytes) -> Bytes {
+pub fn row_of(pointer: &[u8], filed: Bytes) -> Bytes {
     let start = &pointer[POINTER_BYTES..];
     if filed.starts_with(start) {
         return filed;
@@ -125,7 +125,7 @@ pub(crate) fn row_of(pointer: &[u8], filed: Bytes) -> Bytes {
 }
 
 /// Moves the value in a row of a snapshot to a value file, if the versioned map would have put it there.
-pub(crate) fn stored_row(key: &[u8], row: Bytes, file: impl FnOnce(&[u8]) -> Address) -> Bytes {
+pub fn stored_row(key: &[u8], row: Bytes, file: impl FnOnce(&[u8]) -> Address) -> Bytes {
     if row.len() < FILED_BYTES_MIN {
         return row;
     }
@@ -140,32 +140,32 @@ pub(crate) fn stored_row(key: &[u8], row: Bytes, file: impl FnOnce(&[u8]) -> Add
 /// The history that must stay. Earlier rows of history, and earlier deleted versions, are *obsolete*: nothing reads
 /// them, snapshots and digests leave them out, and each engine removes them when it likes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Kept(Position);
+pub struct Kept(Position);
 
 impl Kept {
     /// From the row of the counters, if it exists.
-    pub(crate) fn of(counters: Option<Bytes>) -> Result<Self, DecodeError> {
+    pub fn of(counters: Option<Bytes>) -> Result<Self, DecodeError> {
         let counters = counters.map(Counters::decode).transpose()?.unwrap_or_default();
         Ok(Self(Position::start_of(counters.kept_from)))
     }
 
-    pub(crate) fn revision(&self) -> i64 {
+    pub fn revision(&self) -> i64 {
         self.0.revision
     }
 
     /// The first key of the history.
-    pub(crate) fn first_key(&self) -> Bytes {
+    pub fn first_key(&self) -> Bytes {
         row_key::history(self.0)
     }
 
     /// Whether a row outside of the history is obsolete.
-    pub(crate) fn is_obsolete(&self, key: &[u8]) -> bool {
+    pub fn is_obsolete(&self, key: &[u8]) -> bool {
         key.first() == Some(&DELETED) && row_key::deleted_position(key).is_some_and(|at| at < self.0)
     }
 }
 
 /// What a stored row means to the cleaner.
-pub(crate) enum Use {
+pub enum Use {
     /// It holds this value. No other row does, although the change that wrote it has a copy of the address.
     Value {
         owner: Owner,
@@ -177,7 +177,7 @@ pub(crate) enum Use {
 }
 
 /// The ranges of all rows that are of any [`Use`], if only the owners that `has_values` have any.
-pub(crate) fn referring_ranges(kept: &Kept, has_values: impl Fn(Owner) -> bool) -> Vec<(Bytes, Bytes)> {
+pub fn referring_ranges(kept: &Kept, has_values: impl Fn(Owner) -> bool) -> Vec<(Bytes, Bytes)> {
     let span = |table: u8| (table::key(table, &[]), table::key(table + 1, &[]));
     let mut ranges = vec![span(DELETED)];
     if has_values(Owner::Maps) {
@@ -189,7 +189,7 @@ pub(crate) fn referring_ranges(kept: &Kept, has_values: impl Fn(Owner) -> bool) 
     ranges
 }
 
-pub(crate) fn use_of(key: &[u8], stored: Bytes, kept: &Kept) -> Result<Use, DecodeError> {
+pub fn use_of(key: &[u8], stored: Bytes, kept: &Kept) -> Result<Use, DecodeError> {
     if let Some(address) = pointer_of(key, &stored) {
         return Ok(Use::Value { owner: Owner::Maps, address, is_current: true });
     }

@@ -10,15 +10,15 @@ mod block;
 mod command;
 mod elements;
 mod head;
-pub(crate) mod layout;
+pub mod layout;
 mod operation;
 pub mod redis;
 mod row;
 mod splice;
 mod stage;
-pub(crate) mod table;
+pub mod table;
 mod turn;
-pub(crate) mod versioned;
+pub mod versioned;
 mod written;
 
 pub(crate) use answer::put_result;
@@ -26,9 +26,10 @@ pub use answer::{decode_result, encode_result};
 pub(crate) use block::{Block, OpenBlock};
 pub use command::{DecodedCommand, RequestBytes};
 pub use elements::ELEMENT_NAME_BYTES_MAX;
-pub(crate) use head::Head;
+pub use head::Head;
+pub use row::{Applied, MapRow};
 pub(crate) use row::{
-    Applied, MapIdRow, MapRow, SessionRow, decode_element_id_count, decode_member, decode_member_address_row,
+    MapIdRow, SessionRow, decode_element_id_count, decode_member, decode_member_address_row,
     decode_membership, decode_record, decode_scanned, decode_terms, encode_element_id_count, encode_member,
     encode_member_address, encode_membership, encode_record, encode_scanned, encode_terms,
 };

@@ -17,11 +17,11 @@ use crate::model::time_offset::TimeOffset;
 
 /// The progress of the state machine. It is committed atomically with the rows that it describes (scenario 47).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Applied {
+pub struct Applied {
     /// The cluster's feature level. It is the version of all rows, since this row is always read first.
     pub(crate) level: u8,
     pub(crate) group: GroupId,
-    pub(crate) position: LogPosition,
+    pub position: LogPosition,
     pub(crate) log_time_ms: u64,
     pub(crate) running_digest: u128,
     /// At lower levels this equals log time and is not stored.
@@ -29,7 +29,7 @@ pub(crate) struct Applied {
     /// Not stored at lower levels.
     pub(crate) offset: TimeOffset,
     /// The ID of the default map. Not stored at lower levels.
-    pub(crate) default_map: MapId,
+    pub default_map: MapId,
 }
 
 impl Applied {
@@ -80,7 +80,7 @@ impl Applied {
         out.freeze()
     }
 
-    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         const WHAT: &str = "applied row";
         let mut decoder = Decoder::new(bytes);
         let mut applied = Self {
@@ -114,11 +114,11 @@ impl Applied {
 
 /// The row of a client's key: revision, deadline (0: none), the ID of its elements if it has any, value.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct MapRow {
-    pub(crate) revision: LogIndex,
+pub struct MapRow {
+    pub revision: LogIndex,
     /// A log time.
     pub(crate) deadline_ms: Option<NonZeroU64>,
-    pub(crate) elements: Option<MapId>,
+    pub elements: Option<MapId>,
     pub(crate) value: Bytes,
 }
 
@@ -144,7 +144,7 @@ impl MapRow {
     }
 
     /// The value is a slice of `bytes`.
-    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         const WHAT: &str = "map row";
         let mut decoder = Decoder::new(bytes);
         let (revision, deadline_ms) = (decoder.u64_le(WHAT)?, NonZeroU64::new(decoder.u64_le(WHAT)?));

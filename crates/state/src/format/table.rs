@@ -156,7 +156,7 @@ pub(crate) const STAGES_SPAN: Span = ([STAGES], [STAGES + 1]);
 pub(crate) const ALL_SPAN: Span = ([0], [u8::MAX]);
 
 /// The only row of [`super::Applied`].
-pub(crate) const APPLIED_KEY: [u8; 1] = [APPLIED];
+pub const APPLIED_KEY: [u8; 1] = [APPLIED];
 
 /// The only row of [`super::encode_membership`].
 pub(crate) const MEMBERSHIP_KEY: [u8; 1] = [MEMBERSHIP];
@@ -190,7 +190,7 @@ pub(super) fn key(table: u8, parts: &[&[u8]]) -> Bytes {
 }
 
 /// The row key of a client's key. A range of a map's keys is `map_key(map, start)..map_key(map, end)`.
-pub(crate) fn map_key(map: MapId, client_key: &[u8]) -> Bytes {
+pub fn map_key(map: MapId, client_key: &[u8]) -> Bytes {
     let mut out = BytesMut::with_capacity(map_key_bytes(map, client_key));
     put_map_key(&mut out, map, client_key);
     out.freeze()
@@ -210,7 +210,7 @@ pub(crate) fn put_map_key(out: &mut BytesMut, map: MapId, client_key: &[u8]) {
 }
 
 /// The end of a map's key range.
-pub(crate) fn map_end(map: MapId) -> Bytes {
+pub fn map_end(map: MapId) -> Bytes {
     match map {
         MapId::ORIGINAL => Bytes::from_static(&[MAP + 1]),
         MapId(u64::MAX) => Bytes::from_static(&[ROWS_OF_MAPS + 1]),
@@ -234,7 +234,7 @@ pub(crate) fn is_of_deadlines(row_key: &[u8]) -> bool {
 }
 
 /// The map and the client's key, from [`map_key`]. `None`: the row belongs to no map.
-pub(crate) fn decode_map_key(row_key: &[u8]) -> Option<(MapId, &[u8])> {
+pub fn decode_map_key(row_key: &[u8]) -> Option<(MapId, &[u8])> {
     match row_key.split_first()? {
         (&MAP, key) => Some((MapId::ORIGINAL, key)),
         (&ROWS_OF_MAPS, rest) => {

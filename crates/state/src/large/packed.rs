@@ -141,7 +141,7 @@ impl PackedTxn {
 
     /// Like [`Self::then`] for a put, but encodes only the difference to the key's `previous` value, if that is small. A
     /// condition must guarantee that value, and no earlier operation may change the key. Needs
-    /// [`crate::LEVEL_OF_SPLICES`].
+    /// feature level 21.
     pub fn then_spliced(&mut self, put: &PutEntry, previous: &[u8]) {
         let (PutEntry { key, value, ttl_ms }, operation) = (put, Operation::Put(put.clone()));
         let fits = [previous, value].iter().all(|value| Self::SPLICED_BYTES.contains(&value.len()))
@@ -159,7 +159,6 @@ impl PackedTxn {
 
     /// Like [`Self::then`], but many changes of elements become several operations. A server holds several copies of the
     /// block that it applies.
-    #[doc(hidden)]
     pub fn then_in_pieces(&mut self, operation: &Operation) {
         let ElementsEntry { key, mut value, changes: mut rest } = match operation {
             Operation::Elements(entry) if entry.changes.bytes().len() > INLINE_BYTES_MAX => entry.clone(),

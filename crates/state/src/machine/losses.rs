@@ -1,9 +1,10 @@
 //! Deletes keys whose values are lost, so that the others can be saved.
 
+use bytes::Bytes;
 use raftmap_raft::{Entry, Payload};
 
 use super::StateMachine;
-use crate::engine::{Engine, Loss};
+use crate::engine::Engine;
 use crate::error::StateError;
 use crate::model::command::{Body, Command, Write};
 use crate::model::map_name::MapName;
@@ -12,13 +13,11 @@ use crate::model::versioned::request::{Keys, Operation, Request, Txn};
 use crate::versioned;
 
 impl<E: Engine> StateMachine<E> {
-    /// Applies an entry that is in no log, and deletes the key if its whole value is lost. Returns whether it was.
+    /// Applies an entry that is in no log, and deletes a key whose value is lost. Returns whether it was deleted.
     ///
     /// # Errors
     /// If the engine fails.
-    #[doc(hidden)]
-    pub fn delete_lost(&mut self, loss: &Loss) -> Result<bool, StateError> {
-        let Loss::Key(map, key) = loss.clone() else { return Ok(false) };
+    pub fn delete_lost(&mut self, map: MapName, key: Bytes) -> Result<bool, StateError> {
         let (map, request) = if map == MapName::versioned() {
             let request =
                 Request::Txn(Txn { then: vec![Operation::Delete(Keys::One(key))], ..Txn::default() });

@@ -94,7 +94,6 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// How many keys of dropped maps this instance has removed. `None`: none are left.
-    #[doc(hidden)]
     pub fn dropped_keys(&self) -> Option<u64> {
         self.maps.is_dropping_map().then_some(self.dropped_keys)
     }

@@ -196,7 +196,6 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// The version of the [users](Records::USERS).
-    #[doc(hidden)]
     pub fn users_version(&self) -> LogIndex {
         self.records.version(Records::USERS)
     }
@@ -247,7 +246,6 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// The terms of the applied entries.
-    #[doc(hidden)]
     pub fn terms(&self) -> &TermHistory {
         &self.terms
     }
@@ -275,13 +273,11 @@ impl<E: Engine> StateMachine<E> {
 
     /// Makes deletions in the versioned map take smaller steps, so that tests reach them with few keys. This changes the
     /// format: all servers must use the same value.
-    #[doc(hidden)]
     pub fn set_step_bytes(&mut self, bytes: usize) {
         self.versioned.step_bytes = bytes.max(1);
     }
 
     /// The number of leases in the versioned map.
-    #[doc(hidden)]
     pub fn lease_count(&self) -> usize {
         self.versioned.lease_count()
     }
@@ -341,7 +337,6 @@ impl<E: Engine> StateMachine<E> {
     ///
     /// # Errors
     /// See [`Self::apply`].
-    #[doc(hidden)]
     pub fn apply_first(&mut self, entries: &[Entry]) -> Result<Vec<Outcome>, StateError> {
         if !self.stopped
             && let Err(error) = self.engine.wait_for_room()

@@ -6,5 +6,5 @@
 pub struct Address {
     pub(crate) start: u64,
     /// The size of the value.
-    pub(crate) bytes: u32,
+    pub bytes: u32,
 }

@@ -26,7 +26,7 @@ pub enum Answer {
     Delete(DeleteAnswer),
     /// Response to [`crate::Txn`].
     Txn(TxnAnswer),
-    /// Response to [`crate::live::Body::OpenSession`] and [`crate::live::Body::OpenDrawnSession`].
+    /// Response to [`crate::Body::OpenSession`] and [`crate::Body::OpenDrawnSession`].
     SessionOpened(SessionOpened),
     /// Response to [`crate::WriteRequest::DropMap`].
     MapDropped(DropMapAnswer),
@@ -145,7 +145,7 @@ pub struct DropMapAnswer {
     pub dropped: bool,
 }
 
-/// The response to [`crate::live::Body::OpenSession`] and [`crate::live::Body::OpenDrawnSession`].
+/// The response to [`crate::Body::OpenSession`] and [`crate::Body::OpenDrawnSession`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SessionOpened {
     /// The ID of the session.

@@ -1,10 +1,13 @@
-//! The maps in which [turns](super::turn) hold back expiry.
+//! A *hold* stops the [expiry time](ExpiryTime) of one map at a ceiling, so that the keys of a [turn](super::turn) do
+//! not expire. Other maps, sessions and leases continue to expire.
 //!
-//! The [expiry time](ExpiryTime) of such a map stops at a ceiling, while that of other maps, sessions and leases goes
-//! on. It never goes back: a key that was absent stays absent.
+//! **Invariant:** expiry never moves back, so a key that was absent stays absent.
 //!
-//! Turns end with their leader, but their holds last through the pause of the next term. A renewal that a turn has held
-//! back can then still reach the new leader.
+//! For example, a map has expired up to 120. A hold at 100 then becomes a hold at 120. A key with the deadline 110
+//! stays absent, and one with the deadline 130 stays present until the hold ends.
+//!
+//! A turn ends with its leader, but the next term inherits its holds until the pause of that term ends. So a client has
+//! time to send the new leader a renewal that the turn has delayed.
 
 use super::expiry_time::ExpiryTime;
 use super::map_name::{MapId, MapName};
@@ -13,9 +16,9 @@ use super::map_name::{MapId, MapName};
 pub(crate) struct ExpiryHold {
     pub(crate) name: MapName,
     pub(crate) id: MapId,
-    /// Deadlines after this log time have not passed.
+    /// Keys whose deadline is after this log time do not expire.
     pub(crate) ceiling_ms: u64,
-    /// Whether an earlier leader has set it.
+    /// Whether the leader of an earlier term set this hold.
     pub(crate) is_inherited: bool,
 }
 
@@ -27,7 +30,7 @@ impl ExpiryHolds {
         self.0.is_empty()
     }
 
-    /// The expiry time of a map, given that of the cluster.
+    /// Returns the expiry time of `map`: the cluster's `time`, or the map's lowest ceiling if that is earlier.
     pub(crate) fn time_in(&self, map: MapId, time: ExpiryTime) -> ExpiryTime {
         let ceilings_ms = self.0.iter().filter(|hold| hold.id == map).map(|hold| hold.ceiling_ms);
         ExpiryTime { reached_ms: ceilings_ms.fold(time.reached_ms, u64::min), ..time }
@@ -37,7 +40,7 @@ impl ExpiryHolds {
         self.0.iter().any(|hold| hold.is_inherited)
     }
 
-    /// The holds of the next term, with one for each map.
+    /// Returns the holds that the next term inherits: the lowest one of each map.
     pub(crate) fn inherited(&self) -> Self {
         let mut holds =
             Vec::from_iter(self.0.iter().map(|hold| ExpiryHold { is_inherited: true, ..hold.clone() }));
@@ -50,7 +53,7 @@ impl ExpiryHolds {
         Self(self.0.iter().filter(|hold| !hold.is_inherited).cloned().collect())
     }
 
-    /// Replaces the current leader's holds at `time`. A ceiling that its map has passed stops the map where it is.
+    /// Replaces the current leader's holds. A new ceiling rises to the time up to which its map has already expired.
     pub(crate) fn replaced_by(&self, holds: impl Iterator<Item = ExpiryHold>, time: ExpiryTime) -> Self {
         let reachable = |hold: ExpiryHold| {
             let ceiling_ms = hold.ceiling_ms.max(self.time_in(hold.id, time).reached_ms);

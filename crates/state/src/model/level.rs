@@ -1,7 +1,7 @@
 //! Feature levels: which commands a program understands, and which ones a cluster may use.
 //!
 //! A server stops when it meets an unknown command, so a leader may propose only what all members understand. The state
-//! holds the cluster's *level*. [`Body::RaiseLevel`](crate::live::Body::RaiseLevel) raises it once all members are known to
+//! holds the cluster's *level*. [`Body::RaiseLevel`](crate::Body::RaiseLevel) raises it once all members are known to
 //! support the new one; nothing lowers it. The level is the version byte of the row that is read first, so an older
 //! program refuses to open the state.
 //!
@@ -33,22 +33,19 @@
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
 
-/// The lowest level with integrity scans; see [`Body::Scan`](crate::live::Body::Scan).
+/// The lowest level with integrity scans; see [`Body::Scan`](crate::Body::Scan).
 pub const LEVEL_OF_SCANS: u8 = 2;
 
-/// The lowest level at which a command may carry a trace context; see [`Command::trace`](crate::live::Command::trace).
+/// The lowest level at which a command may carry a trace context; see [`Command::trace`](crate::Command::trace).
 pub const LEVEL_OF_TRACES: u8 = 3;
 
-/// The lowest level with random session IDs; see [`Body::OpenDrawnSession`](crate::live::Body::OpenDrawnSession).
+/// The lowest level with random session IDs; see [`Body::OpenDrawnSession`](crate::Body::OpenDrawnSession).
 pub const LEVEL_OF_RANDOM_SESSIONS: u8 = 4;
 
 /// The lowest level at which a transaction may contain [`Operation::Extend`](crate::Operation::Extend),
 /// [`Operation::Add`](crate::Operation::Add), [`Operation::Publish`](crate::Operation::Publish) or
 /// [`Expected::ExpiresAt`](crate::Expected::ExpiresAt), and at which expiry pauses after an election.
 pub const LEVEL_OF_RENEWALS: u8 = 5;
-
-/// The lowest level at which a leader holds transactions of other servers until their conditions are met.
-pub const LEVEL_OF_WAITS: u8 = 6;
 
 /// The lowest level at which a leader may correct the times that clients see; see [`TimeOffset`](crate::TimeOffset).
 pub const LEVEL_OF_TIME_OFFSETS: u8 = 6;
@@ -72,69 +69,41 @@ pub const LEVEL_OF_WHOLE_LEASES: u8 = 11;
 /// The lowest level with replicated attributes of members, and with replicated users.
 pub const LEVEL_OF_RECORDS: u8 = 12;
 
-/// The lowest level with lists, streams and fields that expire. Earlier servers would take them for strings.
-pub const LEVEL_OF_QUEUES: u8 = 13;
-
-/// The lowest level with peer messages of their own for subscriptions, disk space and changes of members.
-#[doc(hidden)]
-pub const LEVEL_OF_PEER_VARIANTS: u8 = 14;
-
 /// The lowest level with writes that are larger than a log entry.
-#[doc(hidden)]
 pub const LEVEL_OF_LARGE_WRITES: u8 = 15;
 
 /// The lowest level at which calls about keys need not read or write their values.
-#[doc(hidden)]
 pub const LEVEL_OF_HEADS: u8 = 16;
 
 /// The lowest level at which a purge can drop the changes of the compacted revision without adding a revision.
 pub(crate) const LEVEL_OF_FULL_PURGES: u8 = 16;
 
-/// The lowest level of a server that sends single rows to one whose value is damaged.
-#[doc(hidden)]
-pub const LEVEL_OF_ROW_COPIES: u8 = 16;
-
 /// The lowest level at which each outage extends the leases, not only the first after a renewal.
-#[doc(hidden)]
 pub const LEVEL_OF_OUTAGES: u8 = 16;
 
 /// The lowest level at which a commit can have [predecessors](crate::Predecessor).
-#[doc(hidden)]
 pub const LEVEL_OF_PREDECESSORS: u8 = 17;
-
-/// The lowest level at which a cluster has a random identity.
-#[doc(hidden)]
-pub const LEVEL_OF_IDENTITY: u8 = 18;
 
 /// The lowest level at which a commit can have a [turn](crate::Turn), or a condition that keys are
 /// [unwritten](crate::Unwritten).
-#[doc(hidden)]
 pub const LEVEL_OF_TURNS: u8 = 19;
 
 /// The lowest level with [transactions over several maps](crate::MapTxn).
-#[doc(hidden)]
 pub const LEVEL_OF_MAP_TXNS: u8 = 20;
 
-/// The lowest level with [spliced puts](crate::PackedTxn::then_spliced).
-#[doc(hidden)]
-pub const LEVEL_OF_SPLICES: u8 = 21;
-
 /// The lowest level with a [history of terms](crate::TermHistory).
-#[doc(hidden)]
 pub const LEVEL_OF_TERM_HISTORY: u8 = 22;
 
-/// The lowest level at which turns share keys and [hold expiry](crate::live::Body::HoldExpiry) in single maps, and at
+/// The lowest level at which turns share keys and [hold expiry](crate::Body::HoldExpiry) in single maps, and at
 /// which staged commits name their maps.
-#[doc(hidden)]
 pub const LEVEL_OF_CLAIMS: u8 = 22;
 
 /// The lowest level at which transactions over several maps can [depend on ranges](crate::RangeCondition).
-#[doc(hidden)]
 pub const LEVEL_OF_RANGE_TXNS: u8 = 22;
 
-/// The lowest level of a server that opens a connection when another one asks for it.
-#[doc(hidden)]
-pub const LEVEL_OF_CALLBACKS: u8 = 22;
+/// The level of the previous release. This program refuses servers below it, and raises older data to it before the first
+/// write. So only the state machine needs to know what lower levels mean.
+pub const LEVEL_MIN: u8 = 22;
 
 /// The highest level that this program understands.
 pub const LEVEL: u8 = 22;

@@ -104,7 +104,7 @@ pub struct MapId(pub(crate) u64);
 
 impl MapId {
     /// The default map, until it is dropped for the first time.
-    pub(crate) const ORIGINAL: Self = Self(0);
+    pub const ORIGINAL: Self = Self(0);
 
     /// The ID of the map that an entry creates.
     pub(crate) fn created_at(index: LogIndex) -> Self {

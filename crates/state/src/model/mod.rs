@@ -23,4 +23,4 @@ pub(crate) mod term_history;
 pub(crate) mod time_offset;
 pub(crate) mod trace;
 pub(crate) mod turn;
-pub(crate) mod versioned;
+pub mod versioned;

@@ -333,18 +333,6 @@ impl SessionId {
     pub fn is_random(self) -> bool {
         self.0 & Self::RANDOM_BIT != 0
     }
-
-    /// The earlier name of [`Self::random`].
-    #[deprecated(note = "use `random`")]
-    pub fn drawn(random: u64) -> Self {
-        Self::random(random)
-    }
-
-    /// The earlier name of [`Self::is_random`].
-    #[deprecated(note = "use `is_random`")]
-    pub fn is_drawn(self) -> bool {
-        self.is_random()
-    }
 }
 
 /// Makes a write exactly-once (Raft dissertation, section 6.3): a write with the same session and sequence is not

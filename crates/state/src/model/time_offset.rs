@@ -2,7 +2,7 @@
 //!
 //! Deadlines use log time, which advances evenly whatever happens to the servers' clocks. Clients see *cluster time*:
 //! log time plus an offset. The leader corrects the offset when cluster time has drifted from real time
-//! ([`crate::live::Body::SetTimeOffset`]). A correction changes the times that clients see, but never the remaining life of a
+//! ([`crate::Body::SetTimeOffset`]). A correction changes the times that clients see, but never the remaining life of a
 //! key.
 //!
 //! Conditions on an earlier `expires_at_ms` then fail. Watches send all entries again, so that a client's copy

@@ -92,11 +92,6 @@ impl<E: Engine> ElementView<E> {
         self.applied.position.index
     }
 
-    /// The cluster's feature level; see [`crate::LEVEL`].
-    pub fn level(&self) -> u8 {
-        self.applied.level
-    }
-
     /// The result of a transaction without results of operations, if this view includes it. Its sequence must not have
     /// been acknowledged.
     ///
@@ -153,7 +148,6 @@ impl<E: Engine> ElementView<E> {
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
-    #[doc(hidden)]
     pub fn keys_in_order(
         &self,
         map: MapId,
@@ -177,7 +171,6 @@ impl<E: Engine> ElementView<E> {
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
-    #[doc(hidden)]
     pub fn measure(&self, map: &MapName, size: &mut MapSize, rows_max: u64) -> Result<(), StateError> {
         let map = self.map(map)?;
         size.advance(&self.snapshot, map, expiry_in(&self.snapshot, map, &self.applied)?, rows_max)

@@ -9,22 +9,23 @@ use crate::internal::{TIMER_PREFIX, is_import_key};
 use crate::model::expiry_time::ExpiryTime;
 use crate::model::map_name::MapId;
 
-/// What has been measured of a map so far. It does not depend on where a server keeps its rows.
-#[doc(hidden)]
+/// The size of the part of a map that was read so far. It is the same on all servers, however they store their rows.
 #[derive(Clone, Debug, Default)]
 pub struct MapSize {
     /// The keys that a scan returns.
     pub keys: u64,
-    /// Those with an expiry time, and the sum of the times that they have left.
+    /// The keys with an expiry time.
     pub expiring: u64,
+    /// The sum of the times that these keys have left.
     pub ttl_sum_ms: u128,
-    /// The size of their rows and elements, with the names.
+    /// The size of all keys' rows and elements, including their names.
     pub bytes: u64,
     /// The rows that were read.
     pub rows: u64,
     pub is_done: bool,
-    /// The next key, and what is left of the elements of the one before it.
+    /// The row at which the next step continues.
     next: Option<Bytes>,
+    /// The range of the unread elements of the previous key.
     elements: Option<(Bytes, Bytes)>,
 }
 

@@ -3,7 +3,6 @@
 //! Each read uses one snapshot of the engine, which also has the applied index, so the reported revision is exact.
 //! Expiry uses log time from the same snapshot, never a clock: a key is absent on all servers at the same revision.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -62,8 +61,6 @@ pub struct MapView<E: Engine> {
     snapshot: Arc<E::Snapshot>,
     applied: Applied,
     hash_bytes_max: usize,
-    /// The released `Unpin` is that of the snapshot.
-    auto_traits: PhantomData<E::Snapshot>,
 }
 
 /// The rows of a scan in an ordinary map, and `applied` with the expiry of that map.
@@ -210,7 +207,6 @@ impl<E: Engine> Reader<E> {
     }
 
     /// The latest records. This needs no disk access.
-    #[doc(hidden)]
     pub fn records(&self) -> Arc<Records> {
         self.records.get()
     }
@@ -288,12 +284,7 @@ impl<E: Engine> Reader<E> {
     /// If the engine fails; the node must stop.
     pub fn open_view(&self) -> Result<MapView<E>, StateError> {
         let (snapshot, applied) = self.view()?;
-        Ok(MapView {
-            snapshot: Arc::new(snapshot),
-            applied,
-            hash_bytes_max: self.hash_bytes_max,
-            auto_traits: PhantomData,
-        })
+        Ok(MapView { snapshot: Arc::new(snapshot), applied, hash_bytes_max: self.hash_bytes_max })
     }
 
     /// Opens a view that can also read elements. Drop it soon: it keeps deleted data on disk.
@@ -310,7 +301,6 @@ impl<E: Engine> Reader<E> {
     }
 
     /// How many keys of Redis databases have expired since the state was opened.
-    #[doc(hidden)]
     pub fn expired_keys(&self) -> u64 {
         self.tracker.expired_keys()
     }
@@ -345,7 +335,6 @@ impl<E: Engine> Reader<E> {
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
-    #[doc(hidden)]
     pub fn scan_with_timers(&self, map: &MapName, scan: &Scan) -> Result<ScanCursor, StateError> {
         self.start_scan(map, scan, Extras::Timers)
     }

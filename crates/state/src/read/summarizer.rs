@@ -1,4 +1,9 @@
-//! Reads [what some ranges have](RangeSummary) at one revision, in steps of bounded work.
+//! Computes a [`RangeSummary`] for each of several ranges, in steps of bounded work.
+//!
+//! **Invariant:** all steps read the same snapshot, so all summaries are of one revision.
+//!
+//! For example, two ranges have 30,000 and 20,000 keys. `step(20_000)` returns `false` twice, and then `true`. Writes
+//! between the steps do not change the result.
 
 use raftmap_raft::LogIndex;
 
@@ -10,11 +15,11 @@ use crate::model::range_condition::RangeSummary;
 use crate::model::turn::MapRange;
 use crate::rows::scan::ScanCursor;
 
-/// It holds a snapshot, so do not keep it for long.
+/// Drop a summarizer soon: its snapshot keeps deleted rows on disk.
 pub struct Summarizer<E: Engine> {
     view: MapView<E>,
     ranges: std::vec::IntoIter<MapRange>,
-    /// Reads the range of the last summary.
+    /// The scan of the current range, whose summary is the last one.
     cursor: Option<ScanCursor>,
     summaries: Vec<RangeSummary>,
 }
@@ -25,7 +30,7 @@ impl<E: Engine> Summarizer<E> {
         Self { view, ranges: ranges.into_iter(), cursor: None, summaries: Vec::new() }
     }
 
-    /// Reads about `keys_max` further keys. Returns whether all are read.
+    /// Reads about `keys_max` further keys. Returns whether all ranges are complete.
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
@@ -44,8 +49,8 @@ impl<E: Engine> Summarizer<E> {
         }
     }
 
-    /// When the first key of each range expires, with its map. If the ranges have more than about `keys_max` keys, any
-    /// of them may be about to.
+    /// Returns the map and the earliest expiry time of each range in which a key expires. Above about `keys_max` keys,
+    /// it stops reading and returns 0 for each range. The caller must then assume that a key expires now.
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
@@ -61,12 +66,12 @@ impl<E: Engine> Summarizer<E> {
             .collect())
     }
 
-    /// The revision at which it reads.
+    /// The revision of the snapshot.
     pub fn revision(&self) -> LogIndex {
         self.view.revision()
     }
 
-    /// One for each range, once all are read.
+    /// Returns one summary for each range. Call it after [`Self::step`] has returned `true`.
     pub fn into_summaries(self) -> Vec<RangeSummary> {
         self.summaries
     }

@@ -121,7 +121,6 @@ impl Watcher {
     }
 
     /// The watched map.
-    #[doc(hidden)]
     pub fn map(&self) -> &MapName {
         &self.map
     }
@@ -159,7 +158,6 @@ impl Watcher {
     }
 
     /// Like [`Self::next`], unless that would read from the engine. Then it returns `None` and does not advance.
-    #[doc(hidden)]
     pub fn next_without_disk<E: Engine>(
         &mut self,
         reader: &Reader<E>,

@@ -151,7 +151,6 @@ impl ContentDigest {
     }
 
     /// How much the steps so far have read. A large row makes a step exceed its size.
-    #[doc(hidden)]
     pub fn read_bytes(&self) -> u64 {
         self.read_bytes
     }

@@ -53,8 +53,7 @@ impl Records {
         key != IDENTITY_KEY && Self::member_of(key).is_none()
     }
 
-    /// The identity of the cluster. It has none below [`LEVEL_OF_IDENTITY`](crate::LEVEL_OF_IDENTITY).
-    #[doc(hidden)]
+    /// The identity of the cluster. It has none below level 18.
     pub fn cluster_identity(&self) -> Option<ClusterIdentity> {
         ClusterIdentity::decode(self.get(IDENTITY_KEY)?)
     }

@@ -202,7 +202,6 @@ impl ScanCursor {
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
-    #[doc(hidden)]
     pub fn count(&mut self, mut count: KeyCount) -> Result<KeyCount, StateError> {
         self.for_next_keys(COUNTED_KEYS_MAX, |record| {
             count.keys += 1;

@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
@@ -13,6 +13,7 @@ use raftmap_raft::LogIndex;
 use crate::format::redis::DATABASE_PREFIX;
 use crate::model::map_name::MapName;
 use crate::model::turn::key_hash;
+use crate::mutex::locked;
 
 /// An empty tracker keeps room for so many keys.
 const KEPT_CAPACITY: usize = 1024;
@@ -38,14 +39,10 @@ impl Tracker {
         Self { applied: applied.0.into(), ..Self::default() }
     }
 
-    fn keys(&self) -> MutexGuard<'_, HashMap<u64, TrackedKey, RandomState>> {
-        self.keys.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     #[inline]
     pub(crate) fn note(&self, map: &MapName, key: &[u8], index: LogIndex) {
         if self.has_keys.load(Ordering::Acquire) {
-            self.keys().entry(key_hash(map, key)).and_modify(|tracked| tracked.written = index);
+            locked(&self.keys).entry(key_hash(map, key)).and_modify(|tracked| tracked.written = index);
         }
     }
 
@@ -68,7 +65,7 @@ impl Tracker {
         let hashes: Vec<_> = keys.iter().map(|key| key_hash(map, key)).collect();
         // One key at a time, so that a million do not hold up the state machine.
         for hash in &hashes {
-            let mut keys = self.keys();
+            let mut keys = locked(&self.keys);
             keys.entry(*hash).or_default().users += 1;
             self.has_keys.store(true, Ordering::Release);
         }
@@ -99,7 +96,8 @@ impl Tracked {
     /// replaces the state.
     pub fn unwritten_through(&self) -> Option<LogIndex> {
         let applied = LogIndex(self.tracker.applied.load(Ordering::Acquire));
-        let is_written = |hash| self.tracker.keys().get(hash).is_some_and(|key| key.written > self.since);
+        let is_written =
+            |hash| locked(&self.tracker.keys).get(hash).is_some_and(|key| key.written > self.since);
         (!self.hashes.iter().any(is_written)).then_some(applied)
     }
 }
@@ -107,7 +105,7 @@ impl Tracked {
 impl Drop for Tracked {
     fn drop(&mut self) {
         for hash in &self.hashes {
-            let mut keys = self.tracker.keys();
+            let mut keys = locked(&self.tracker.keys);
             match keys.entry(*hash) {
                 Entry::Occupied(key) if key.get().users == 1 => drop(key.remove()),
                 key => drop(key.and_modify(|key| key.users -= 1)),

@@ -1,4 +1,10 @@
-//! Keeps only some keys of a snapshot, so that reading them takes no copy of the rest.
+//! Keeps only some ranges of one map while a snapshot is installed, so that reading them needs no copy of the rest.
+//!
+//! **Invariant:** the selected keys keep their current values and elements, and each map that has keys can still be
+//! listed.
+//!
+//! For example, the excerpt `a..c` of the map `users` keeps its keys `a` and `b`, and their elements. Of the 1,000 keys
+//! of the map `jobs`, it keeps the first, with an empty value.
 
 use std::collections::BTreeSet;
 
@@ -14,20 +20,18 @@ use crate::internal::{is_import_key, is_timer};
 use crate::model::key_range::KeyRange;
 use crate::model::map_name::{MapId, MapName};
 
-/// Passes on some ranges of one map, with their elements. The result is only for reading their current values.
-///
-/// Of the other keys, each map keeps one, whose value may be lost. So the maps that have keys can still be listed.
+/// Filters the rows for an [`Ingest`]. Use the resulting engine only to read the selected keys.
 #[derive(Debug)]
 pub struct Excerpt<I> {
     ingest: I,
     map: MapName,
     /// Ascending, and not overlapping.
     ranges: Vec<KeyRange>,
-    /// Known before the map's rows arrive.
+    /// The ID of `map`. Its row comes before the map's own rows.
     id: Option<MapId>,
-    /// Those of the selected keys. Their rows follow those of all maps.
+    /// The IDs of the selected keys' elements. Their rows come after the rows of all maps.
     elements: BTreeSet<MapId>,
-    /// The last map, and the last table of the versioned map, that have kept another key.
+    /// The last map, and the last table of the versioned map, that have kept a key outside the ranges.
     sampled_map: Option<MapId>,
     sampled_table: Option<VersionedTable>,
 }
@@ -44,7 +48,7 @@ impl<I> Excerpt<I> {
         begun.last().is_some_and(|range| range.ends_after(key))
     }
 
-    /// What to keep of a row. Those that cannot be decoded were rejected before.
+    /// Returns the value to store for a row, or `None` to drop it. The install has already rejected undecodable rows.
     fn kept(&mut self, row_key: &Bytes, value: Bytes) -> Option<Bytes> {
         match table::of(row_key).ok()? {
             Table::Applied if self.map.is_default() => {

@@ -1,6 +1,5 @@
 //! Streams a state machine, as it was at one moment.
 
-use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -11,7 +10,7 @@ use super::header::SnapshotHeader;
 use super::portable::{PortableRows, portable_rows};
 use super::progress::Progress;
 use crate::engine::{Engine, Row, Snapshot};
-use crate::error::{EngineError, StateError};
+use crate::error::StateError;
 use crate::format::{Applied, put_bytes, table};
 use crate::read::reader::Reader;
 use crate::rows::digest::ContentDigest;
@@ -40,40 +39,17 @@ impl<E: Engine> Reader<E> {
 /// A state machine at one applied position. Its stream can be read several times, and from any chunk on. Writes
 /// continue meanwhile, but replaced rows stay on disk until this is dropped.
 pub struct SnapshotReader<S> {
-    view: Box<dyn SharedView>,
+    view: Arc<S>,
     header: SnapshotHeader,
     header_bytes: Bytes,
     header_chain: u128,
-    /// The released `Send`, `Sync` and `Unpin` are those of `S`. A field `Arc<S>` would change them.
-    auto_traits: PhantomData<S>,
-}
-
-trait SharedView: Send + Sync {
-    fn has_row(&self, key: &[u8]) -> Result<bool, EngineError>;
-    fn rows_from(&self, start: &[u8]) -> PortableRows;
-}
-
-impl<S: Snapshot> SharedView for Arc<S> {
-    fn has_row(&self, key: &[u8]) -> Result<bool, EngineError> {
-        Ok(self.head(key)?.is_some())
-    }
-
-    fn rows_from(&self, start: &[u8]) -> PortableRows {
-        portable_rows(self, start)
-    }
 }
 
 impl<S: Snapshot> SnapshotReader<S> {
     pub(crate) fn new(view: S, applied: Applied) -> Result<Self, StateError> {
         let header = SnapshotHeader::new(applied, read_membership(&view)?);
         let (header_bytes, header_chain) = header.encode();
-        Ok(Self {
-            view: Box::new(Arc::new(view)),
-            header,
-            header_bytes,
-            header_chain,
-            auto_traits: PhantomData,
-        })
+        Ok(Self { view: Arc::new(view), header, header_bytes, header_chain })
     }
 
     /// The state that the snapshot contains.
@@ -99,7 +75,7 @@ impl<S: Snapshot> SnapshotReader<S> {
     /// If the token is damaged or belongs to another snapshot, or the engine fails.
     pub fn resume(&self, token: &Bytes, chunk_bytes: usize) -> Result<SnapshotChunks, SnapshotError> {
         let progress = Progress::of_token(token, self.header_chain)?;
-        if !progress.last_key.is_empty() && !self.view.has_row(&progress.last_key)? {
+        if !progress.last_key.is_empty() && self.view.head(&progress.last_key)?.is_none() {
             return Err(SnapshotError::TokenUnfit);
         }
         Ok(self.chunks_after(progress, chunk_bytes))
@@ -109,7 +85,7 @@ impl<S: Snapshot> SnapshotReader<S> {
         // The next possible key is the same key with a zero byte appended.
         let start = [&progress.last_key[..], &[0]].concat();
         SnapshotChunks {
-            rows: self.view.rows_from(&start),
+            rows: portable_rows(&self.view, &start),
             next: None,
             content_bytes_max: chunk_bytes.min(CHUNK_BYTES_MAX).saturating_sub(CHUNK_HEADER_BYTES),
             progress,
@@ -119,7 +95,7 @@ impl<S: Snapshot> SnapshotReader<S> {
 
     /// Starts to hash all rows. The result is that of [`crate::Reader::content_digest`] at the same position.
     pub fn content_digest(&self) -> ContentDigest {
-        ContentDigest::new(self.header.applied.position, self.view.rows_from(&table::ALL_SPAN.0))
+        ContentDigest::new(self.header.applied.position, portable_rows(&self.view, &table::ALL_SPAN.0))
     }
 }
 

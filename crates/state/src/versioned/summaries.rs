@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 
@@ -14,6 +14,7 @@ use super::change_row::{ChangeRows, Changed};
 use crate::error::StateError;
 use crate::model::key_range::KeyRange;
 use crate::model::versioned::version::Position;
+use crate::mutex::locked;
 
 /// A revision whose keys take more memory than this is not summarized. Only feature level 9 has such revisions.
 const SUMMARY_BYTES_MAX: usize = 4 << 20;
@@ -111,22 +112,18 @@ struct Cache {
 }
 
 impl Summaries {
-    fn cache(&self) -> MutexGuard<'_, Cache> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn set_limit(&self, bytes_max: usize) {
-        self.cache().bytes_max = bytes_max;
+        locked(&self.0).bytes_max = bytes_max;
     }
 
     /// The summary with this revision. If there is none, returns where the next one starts.
     pub(super) fn find(&self, revision: i64) -> Result<Arc<Summary>, i64> {
-        self.cache().find(revision)
+        locked(&self.0).find(revision)
     }
 
     /// Keeps a summary, unless another watcher has been faster, and drops the oldest ones.
     pub(super) fn add(&self, summary: &Arc<Summary>) {
-        let cache = &mut *self.cache();
+        let cache = &mut *locked(&self.0);
         let Range { start, end } = summary.revisions;
         if cache.find(start).is_err_and(|next| next >= end) {
             cache.by_start.insert(start, Arc::clone(summary));

@@ -1,7 +1,7 @@
 //! The latest changes of the map, in the order of the log.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::{Bytes, BytesMut};
 use raftmap_raft::LogIndex;
@@ -13,6 +13,7 @@ use crate::model::expiry_time::ExpiryTime;
 use crate::model::key_change::{ChangeKind, KeyChange, Lapse};
 use crate::model::map_name::MapName;
 use crate::model::time_offset::TimeOffset;
+use crate::mutex::locked;
 
 /// How many changes are read under the lock at once. Applying entries has to wait meanwhile.
 const READ_MAX: usize = 1024;
@@ -197,30 +198,26 @@ impl ChangeLog {
         &self.1
     }
 
-    fn lock(&self) -> MutexGuard<'_, Kept> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets the size limit.
     pub(crate) fn keep(&self, bytes_max: usize) {
-        self.lock().bytes_max = bytes_max;
+        locked(&self.0).bytes_max = bytes_max;
     }
 
     /// Passes all further batches to a listener, as long as it exists.
     pub(crate) fn listen(&self, listener: Weak<dyn Listener>) {
-        let mut kept = self.lock();
+        let mut kept = locked(&self.0);
         kept.listeners.retain(|listener| listener.strong_count() > 0);
         kept.listeners.push(listener);
     }
 
     pub(crate) fn has_listeners(&self) -> bool {
-        self.lock().listeners.iter().any(|listener| listener.strong_count() > 0)
+        locked(&self.0).listeners.iter().any(|listener| listener.strong_count() > 0)
     }
 
     /// Whether changes of keys that take this much memory can reach anybody. If not, the log would drop them at once.
     /// `maps` are theirs, unless listeners do without them.
     pub(crate) fn has_use_for(&self, bytes: usize, maps: &[&MapName]) -> bool {
-        let kept = self.lock();
+        let kept = locked(&self.0);
         let mut listeners = kept.listeners.iter().filter_map(Weak::upgrade);
         bytes <= kept.bytes_max
             || listeners.any(|listener| maps.iter().any(|map| listener.takes_keys(map, bytes)))
@@ -228,7 +225,7 @@ impl ChangeLog {
 
     /// Records that the changes of an entry are incomplete. Earlier watchers then receive all records again.
     pub(crate) fn skip(&self, index: LogIndex, maps: &[&MapName]) {
-        let mut kept = self.lock();
+        let mut kept = locked(&self.0);
         kept.complete_after = kept.complete_after.max(index);
         for map in maps {
             kept.listeners.iter().filter_map(Weak::upgrade).for_each(|listener| listener.skip_keys(map));
@@ -241,7 +238,7 @@ impl ChangeLog {
             return;
         }
         let (bytes, batch) = (batch_bytes(&batch), Arc::new(batch));
-        let mut kept = self.lock();
+        let mut kept = locked(&self.0);
         kept.listeners.iter().filter_map(Weak::upgrade).for_each(|listener| listener.add(&batch, bytes));
         kept.bytes += bytes;
         kept.batches.push_back(batch);
@@ -257,7 +254,7 @@ impl ChangeLog {
     /// Records that the engine has committed the last batch. `times_changed_at` is the entry that changed the time
     /// offset, and with it all expiry times that clients see. Earlier watchers then receive all records again.
     pub(crate) fn applied_to(&self, applied: Moment, times_changed_at: Option<LogIndex>) {
-        let mut kept = self.lock();
+        let mut kept = locked(&self.0);
         kept.applied = applied;
         kept.listeners
             .iter()
@@ -271,12 +268,12 @@ impl ChangeLog {
 
     /// The moment that readers of the map see.
     pub(crate) fn applied(&self) -> Moment {
-        self.lock().applied
+        locked(&self.0).applied
     }
 
     /// Records the maps whose expiry is held from the entry `index` on.
     pub(crate) fn hold_from(&self, index: LogIndex, times: HeldTimes) {
-        let mut kept = self.lock();
+        let mut kept = locked(&self.0);
         if let Some(first_known) = kept.held.add(index, times) {
             kept.complete_after = kept.complete_after.max(first_known);
         }
@@ -284,7 +281,7 @@ impl ChangeLog {
 
     /// A moment as the readers of one map see it.
     pub(crate) fn moment_in(&self, map: &MapName, Moment { index, expired_ms }: Moment) -> Moment {
-        Moment { index, expired_ms: self.lock().held.expired_ms_in(map, index, expired_ms) }
+        Moment { index, expired_ms: locked(&self.0).held.expired_ms_in(map, index, expired_ms) }
     }
 
     /// See [`ChangedKeys::since`].
@@ -319,7 +316,7 @@ impl ChangeLog {
         to: Moment,
         mut take: impl FnMut(&Change) -> bool,
     ) -> Option<Progress> {
-        let kept = self.lock();
+        let kept = locked(&self.0);
         if from.index < kept.complete_after {
             return None;
         }

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use raftmap_raft::LogIndex;
 
@@ -17,6 +17,7 @@ use crate::internal::EVENTS_KEY;
 use crate::model::key_change::{ChangeKind, Lapse};
 use crate::model::map_name::MapName;
 use crate::model::record::Record;
+use crate::mutex::locked;
 
 /// How many changes one read looks at.
 const STEP_CHANGES: usize = 256;
@@ -128,18 +129,14 @@ impl Feed {
         feed
     }
 
-    fn queue(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Sets the maps whose changed keys it returns.
     pub fn set_maps(&self, maps: Arc<[MapName]>) {
-        self.queue().maps = maps;
+        locked(&self.queue).maps = maps;
     }
 
     /// Reads one step. `None`: everything that is applied was read.
     pub fn take(&self) -> Option<Fed> {
-        let mut queue = self.queue();
+        let mut queue = locked(&self.queue);
         if std::mem::take(&mut queue.has_gap) {
             return Some(Fed::Gap);
         }
@@ -160,14 +157,14 @@ impl Feed {
         }
         drop(queue);
         let changes = entry.read(&batch, step, &maps);
-        self.queue().entry = entry;
+        locked(&self.queue).entry = entry;
         Some(changes.map_or(Fed::Gap, Fed::Changes))
     }
 }
 
 impl Listener for Feed {
     fn add(&self, batch: &Batch, bytes: usize) {
-        let mut queue = self.queue();
+        let mut queue = locked(&self.queue);
         if !batch.iter().any(|change| wanted_in(change, &queue.maps).is_some()) {
             return;
         }
@@ -179,7 +176,7 @@ impl Listener for Feed {
     }
 
     fn applied_to(&self, index: LogIndex) {
-        let mut queue = self.queue();
+        let mut queue = locked(&self.queue);
         queue.applied = index;
         if queue.has_gap || !queue.gaps_in_keys.is_empty() || !queue.batches.is_empty() {
             (self.wake)();
@@ -187,11 +184,11 @@ impl Listener for Feed {
     }
 
     fn takes_keys(&self, map: &MapName, bytes: usize) -> bool {
-        self.queue().maps.contains(map) && bytes <= self.bytes_max
+        locked(&self.queue).maps.contains(map) && bytes <= self.bytes_max
     }
 
     fn skip_keys(&self, map: &MapName) {
-        let mut queue = self.queue();
+        let mut queue = locked(&self.queue);
         if queue.maps.contains(map) {
             queue.gaps_in_keys.insert(map.clone());
         }

@@ -1,4 +1,9 @@
-//! Tells watchers at which entries the expiry of their map was [held back](crate::model::expiry_holds).
+//! Remembers the [expiry holds](crate::model::expiry_holds) at recent entries, for watchers that lag.
+//!
+//! **Invariant:** a watcher sees a key expire at the same entry as a reader of its map does.
+//!
+//! For example, entry 7 holds the map `jobs` at 120, and entry 9 releases it. At entry 8, other maps have expired up to
+//! 150, but a watcher of `jobs` gets 120. So it reports a key with the deadline 130 only at entry 9.
 
 use std::collections::VecDeque;
 
@@ -6,7 +11,7 @@ use raftmap_raft::LogIndex;
 
 use crate::model::map_name::MapName;
 
-/// Watchers that lag by more changes of the holds receive all records again.
+/// How many changes of the holds are kept. A watcher that lags further receives all records again.
 const KEPT_MAX: usize = 1024;
 
 /// The held maps, each with the cluster time up to which its keys can expire.
@@ -24,7 +29,7 @@ impl HeldTimes {
         self.0.is_empty()
     }
 
-    /// The time up to which keys of `map` have expired, if those of other maps have up to `expired_ms`.
+    /// Returns the time up to which `map` has expired. `expired_ms` is that time for a map without a hold.
     pub(crate) fn expired_ms_in(&self, map: &MapName, expired_ms: u64) -> u64 {
         self.0.iter().filter(|(held, _)| held == map).map(|(_, ms)| *ms).fold(expired_ms, u64::min)
     }
@@ -35,7 +40,7 @@ impl HeldTimes {
 pub(super) struct HeldHistory(VecDeque<(LogIndex, HeldTimes)>);
 
 impl HeldHistory {
-    /// Returns the first entry that is still known, if earlier ones are forgotten now.
+    /// Records the holds from the entry `from` on. If that drops the oldest record, returns the first entry still known.
     pub(super) fn add(&mut self, from: LogIndex, times: HeldTimes) -> Option<LogIndex> {
         self.0.push_back((from, times));
         if self.0.len() <= KEPT_MAX {
@@ -45,7 +50,7 @@ impl HeldHistory {
         self.0.front().map(|(from, _)| *from)
     }
 
-    /// [`HeldTimes::expired_ms_in`] at an entry. 0 if that is forgotten.
+    /// Returns [`HeldTimes::expired_ms_in`] for the holds at the entry `index`, or 0 if their record was dropped.
     pub(super) fn expired_ms_in(&self, map: &MapName, index: LogIndex, expired_ms: u64) -> u64 {
         match self.0.partition_point(|(from, _)| *from <= index).checked_sub(1) {
             Some(nth) => self.0[nth].1.expired_ms_in(map, expired_ms),

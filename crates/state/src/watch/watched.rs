@@ -1,13 +1,14 @@
 //! The keys whose values are watched at this server. Only their values are read when they change.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 
 use crate::model::key_range::{KeyRange, contains, merged};
 use crate::model::map_name::MapName;
+use crate::mutex::locked;
 
 /// Ranges outlast their watchers by one or two such periods, since a client that polls has none between its requests.
 const PERIOD_MS: u64 = 30_000;
@@ -50,7 +51,7 @@ impl Watched {
     pub(crate) fn register(&self, map: &MapName, ranges: &[KeyRange]) -> Arc<Registration> {
         let bounds: Vec<_> = ranges.iter().map(|range| (range.start.clone(), range.end.clone())).collect();
         let key = (map.clone(), bounds);
-        let mut all = self.ranges.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = locked(&self.ranges);
         if let Some((registration, is_recent)) = all.registered.get_mut(&key) {
             *is_recent = true;
             return Arc::clone(registration);
@@ -68,7 +69,7 @@ impl Watched {
     }
 
     pub(crate) fn covers(&self, map: &MapName, key: &[u8], log_time_ms: u64) -> bool {
-        let mut all = self.ranges.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = locked(&self.ranges);
         if all.registered.is_empty() {
             return false;
         }

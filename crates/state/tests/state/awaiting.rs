@@ -3,8 +3,7 @@
 use proptest::collection::vec;
 use proptest::prelude::*;
 use raftmap_raft::Payload;
-use raftmap_state::live::Body;
-use raftmap_state::{Awaited, LEVEL, MapName, SessionLimits};
+use raftmap_state::{Awaited, Body, LEVEL, MapName, SessionLimits};
 
 use crate::common::{Server, at, put, tag, tagged, write};
 use crate::differential::{condition, request};

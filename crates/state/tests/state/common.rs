@@ -6,11 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use raftmap_raft::{Entry, GroupId, LogIndex, NodeId, Payload, Term};
-use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    Answer, Condition, Delete, Digest, ElementChanges, Engine, Expected, Get, MapName, MemberAddress,
-    MemoryEngine, Operation, Outcome, Put, PutEntry, Record, Refusal, Scan, SessionId, SessionLimits,
-    SessionTag, StateMachine, Txn, Write, WriteRequest,
+    Answer, Body, Command, Condition, Delete, Digest, ElementChanges, Engine, Expected, Get, MapName,
+    MemberAddress, MemoryEngine, Operation, Outcome, Put, PutEntry, Record, Refusal, Scan, SessionId,
+    SessionLimits, SessionTag, StateMachine, Txn, Write, WriteRequest,
 };
 
 pub(crate) const ANSWER_BYTES_MAX: u32 = 1 << 20;

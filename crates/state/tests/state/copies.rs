@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use raftmap_raft::{GroupId, LogIndex, Membership, NodeId, Payload};
 use raftmap_state::{
-    CHUNK_HEAD_BYTES, Discarded, MemoryIngest, OfNewCluster, Scan, SnapshotInstall, StateMachine,
-    chunk_bytes, shadow,
+    CHUNK_HEAD_BYTES, Discarded, MemoryIngest, OfNewCluster, Scan, SnapshotInstall, StateMachine, chunk_bytes,
 };
+use raftmap_state_disk::shadow;
 
 use crate::common::{content_digest, scan_all};
 use crate::crash::{eventful_log, open_on_disk};

@@ -9,16 +9,16 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use fjall::{Database, KeyspaceCreateOptions, PersistMode};
 use raftmap_raft::{LogIndex, NodeId, Payload};
 use raftmap_state::{
-    Damage, Digest, DiskEngine, DiskOptions, DiskSnapshot, Engine, EngineError, Member, MemoryEngine,
-    RowChange, SessionTag, Snapshot, StateError, StateMachine,
+    Damage, Digest, Engine, EngineError, Member, MemoryEngine, RowChange, SessionTag, Snapshot, StateError,
+    StateMachine,
 };
+use raftmap_state_disk::{DiskEngine, DiskOptions, DiskSnapshot};
 
 use crate::common::{
     SMALL_SESSIONS, Server, StopOnDrop, at, bytes, content_digest, delete, entry, entry_with_ttl, open, put,
     put_with_ttl, tag, tagged, timeless, txn, write,
 };
-use raftmap_state::live::Body;
-use raftmap_state::{Operation, SessionId};
+use raftmap_state::{Body, Operation, SessionId};
 
 /// A log with puts, deletes, transactions, expiring keys, a session and several terms.
 pub(crate) fn eventful_log(entries: u64) -> Server<MemoryEngine> {

@@ -7,14 +7,14 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use raftmap_raft::{Membership, NodeId, Payload};
-use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    AddEntry, Answer, Condition, Damage, Delete, DiskEngine, DiskOptions, ElementChanges, ElementsEntry,
-    Engine, Expected, ExpireAtEntry, ExtendEntry, Get, LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS,
+    AddEntry, Answer, Body, Command, Condition, Damage, Delete, ElementChanges, ElementsEntry, Engine,
+    Expected, ExpireAtEntry, ExtendEntry, Get, LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS,
     LEVEL_OF_TIME_OFFSETS, MapName, Member, MemoryEngine, NewSession, Operation, PublishEntry, Put, PutEntry,
     Refusal, RenameEntry, Scan, SessionId, SessionLimits, SessionTag, StateMachine, TimeOffset, TraceContext,
     Txn, Write, WriteRequest,
 };
+use raftmap_state_disk::{DiskEngine, DiskOptions};
 
 use crate::common::{
     ANSWER_BYTES_MAX, Outcomes, Server, content_digest, map_name, open, scan_map, scan_with_elements,

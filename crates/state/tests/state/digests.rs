@@ -1,14 +1,14 @@
 //! Running and content digests.
 
 use proptest::prelude::*;
-use raftmap_state::{Digest, DiskEngine, DiskOptions, Engine, MemoryEngine};
+use raftmap_state::{Digest, Engine, MemoryEngine};
+use raftmap_state_disk::{DiskEngine, DiskOptions};
 
 use crate::common::{
     SMALL_SESSIONS, Server, at, content_digest, delete, open, put, put_with_ttl, tag, tagged, timeless, write,
 };
 use raftmap_raft::{Membership, NodeId, Payload};
-use raftmap_state::SessionId;
-use raftmap_state::live::Body;
+use raftmap_state::{Body, SessionId};
 
 fn server_with_history() -> Server<MemoryEngine> {
     let mut server = Server::in_memory();

@@ -1,11 +1,10 @@
 //! Elements belong to their key, and their rows are removed when it is gone. `differential` compares what they contain.
 
 use raftmap_state::limits::DROPPED_ROWS_PER_ENTRY;
-use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    AddEntry, Damage, ElementChanges, ElementsEntry, Engine, Excerpt, ExtendEntry, Get, KeyRange, LEVEL,
-    LEVEL_OF_ELEMENTS, MapName, MemoryEngine, MemoryIngest, Operation, ReadError, Refusal, RenameEntry, Scan,
-    Snapshot, WriteRequest,
+    AddEntry, Body, Command, Damage, ElementChanges, ElementsEntry, Engine, Excerpt, ExtendEntry, Get,
+    KeyRange, LEVEL, LEVEL_OF_ELEMENTS, MapName, MemoryEngine, MemoryIngest, Operation, ReadError, Refusal,
+    RenameEntry, Scan, Snapshot, WriteRequest,
 };
 
 use crate::common::{

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
-use raftmap_state::{DiskEngine, DiskOptions, DiskSpace, Engine, MemoryEngine, Row, RowChange, Snapshot};
+use raftmap_state::{DiskSpace, Engine, MemoryEngine, Row, RowChange, Snapshot};
+use raftmap_state_disk::{DiskEngine, DiskOptions};
 use tempfile::TempDir;
 
 fn on_disk(directory: &TempDir) -> DiskEngine {
@@ -227,7 +228,7 @@ fn a_get_reads_a_few_blocks_even_if_the_index_of_a_new_table_exceeds_the_cache()
         io.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse().unwrap()
     };
     let directory = tempfile::tempdir().unwrap();
-    let options = DiskOptions { cache_bytes: 256 << 10, ..DiskOptions::default() };
+    let options = DiskOptions { cache_bytes: 256 << 10 };
     let engine = DiskEngine::open(directory.path(), options).unwrap();
     let key = |n: u32| Bytes::from(format!("key {n:0200}"));
     engine.commit((0..40_000).map(|n| (key(n), Some(Bytes::from("value")))).collect()).unwrap();

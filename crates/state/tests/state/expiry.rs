@@ -3,9 +3,8 @@
 use std::num::NonZeroU64;
 
 use raftmap_raft::Payload;
-use raftmap_state::live::Body;
 use raftmap_state::{
-    Answer, DeleteAnswer, Engine, Expected, MemoryEngine, Operation, Put, Snapshot, WriteRequest,
+    Answer, Body, DeleteAnswer, Engine, Expected, MemoryEngine, Operation, Put, Snapshot, WriteRequest,
 };
 
 use crate::common::{
@@ -25,7 +24,7 @@ fn log_time_is_the_highest_timestamp_and_never_decreases() {
     let mut times = Vec::new();
     for stamped in [Some(50), Some(20), None, Some(50), Some(51), Some(0)] {
         server
-            .run(&raftmap_state::live::Command { stamped_time_ms: stamped, trace: None, body: Body::Time })
+            .run(&raftmap_state::Command { stamped_time_ms: stamped, trace: None, body: Body::Time })
             .unwrap();
         times.push(server.machine.log_time_ms());
     }
@@ -83,7 +82,7 @@ fn an_expired_key_stays_absent_until_a_new_write() {
     server.run(&at(150, Body::Time)).unwrap();
     for stamped in [None, Some(0), Some(149), Some(120)] {
         server
-            .run(&raftmap_state::live::Command {
+            .run(&raftmap_state::Command {
                 stamped_time_ms: stamped,
                 trace: None,
                 body: write(put("b", "1")),

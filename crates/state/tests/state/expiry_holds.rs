@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use raftmap_raft::Payload;
-use raftmap_state::live::Body;
 use raftmap_state::{
-    Awaited, Expected, Get, KeyRange, LEVEL, MapSize, MemoryEngine, Put, Scan, StateMachine, WriteRequest,
+    Awaited, Body, Expected, Get, KeyRange, LEVEL, MapSize, MemoryEngine, Put, Scan, StateMachine,
+    WriteRequest,
 };
 
 use crate::common::{Server, at, bytes, condition, entry_with_ttl, map_name, open, put, txn, write_to};

@@ -6,12 +6,11 @@ use std::path::Path;
 
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
-use raftmap_state::live::Body;
 use raftmap_state::{
-    Answer, ChangeCause, Commit, Damage, DiskEngine, DiskOptions, Engine, Expected, ExtendEntry, LEVEL,
-    LEVEL_OF_HEADS, MapName, MemoryEngine, Operation, OperationResult, PackedTxn, Refusal, RenameEntry,
-    Watch, WriteRequest,
+    Answer, Body, ChangeCause, Commit, Damage, Engine, Expected, ExtendEntry, LEVEL, LEVEL_OF_HEADS, MapName,
+    MemoryEngine, Operation, OperationResult, PackedTxn, Refusal, RenameEntry, Watch, WriteRequest,
 };
+use raftmap_state_disk::{DiskEngine, DiskOptions};
 
 use crate::common::{
     ANSWER_BYTES_MAX, Server, at, bytes, condition, content_digest, delete, entry, open, put, put_with_ttl,

@@ -4,12 +4,12 @@ use std::num::NonZeroU64;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
-use raftmap_state::live::Body;
 use raftmap_state::{
-    AddEntry, Answer, Commit, Condition, DiskEngine, DiskOptions, ElementChanges, ElementsEntry, Engine,
-    Expected, ExtendEntry, Fed, Feed, LEVEL, MapName, MemoryEngine, Operation, PackedTxn, Part, Predecessor,
-    PublishEntry, Refusal, RenameEntry, SessionLimits, Snapshot, StageId, Staging, Watch, Watcher, WriteId,
+    AddEntry, Answer, Body, Commit, Condition, ElementChanges, ElementsEntry, Engine, Expected, ExtendEntry,
+    Fed, Feed, LEVEL, MapName, MemoryEngine, Operation, PackedTxn, Part, Predecessor, PublishEntry, Refusal,
+    RenameEntry, SessionLimits, Snapshot, StageId, Staging, Watch, Watcher, WriteId,
 };
+use raftmap_state_disk::{DiskEngine, DiskOptions};
 
 use crate::common::{
     Server, at, bytes, condition, entry, entry_with_ttl, open, put, scan_with_elements, tag, tagged,
@@ -253,11 +253,4 @@ fn a_small_transaction_cannot_rename_gigabytes() {
         Err(Refusal::AnswerTooLarge { limit: 128 << 20 })
     );
     assert_eq!(server.keys(), ["0"]);
-}
-
-#[test]
-fn the_released_command_type_decodes_only_the_commands_that_it_knows() {
-    let known = at(7, write(put("a", "1"))).encode();
-    assert_eq!(raftmap_state::Command::decode(known.clone()).unwrap().command.encode(), known);
-    assert!(raftmap_state::Command::decode(timeless(Body::Commit(pack(&[], &[]).into())).encode()).is_err());
 }

@@ -4,9 +4,8 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 use raftmap_raft::{GroupId, LogIndex};
-use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    AddEntry, Answer, Damage, DecodeError, Engine, Expected, ExtendEntry, LEVEL, LEVEL_FIRST,
+    AddEntry, Answer, Body, Command, Damage, DecodeError, Engine, Expected, ExtendEntry, LEVEL, LEVEL_FIRST,
     LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RENEWALS, LEVEL_OF_TIME_OFFSETS, MemoryEngine, MemoryIngest,
     NewSession, OfNewCluster, Operation, PublishEntry, SessionId, StateError, StateMachine, TimeOffset,
 };

@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use raftmap_raft::{LogIndex, Payload};
-use raftmap_state::live::Body;
 use raftmap_state::{
-    Answer, Delete, DeleteAnswer, Expected, MapName, Operation, OperationResult, Put, PutAnswer, Record,
-    Refusal, TxnAnswer, Write, WriteRequest,
+    Answer, Body, Delete, DeleteAnswer, Expected, MapName, Operation, OperationResult, Put, PutAnswer,
+    Record, Refusal, TxnAnswer, Write, WriteRequest,
 };
 
 use crate::common::{Server, bytes, condition, delete, entry, put, record, timeless, txn, write};

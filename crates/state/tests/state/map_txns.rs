@@ -2,11 +2,11 @@
 
 use raftmap_raft::LogIndex;
 use raftmap_state::limits::MAPS_MAX;
-use raftmap_state::live::{Body, Command};
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::{
-    AddEntry, Answer, Commit, Condition, Expected, LEVEL, LEVEL_OF_MAP_TXNS, MapName, MapTxn, MemoryEngine,
-    Operation, Refusal, Scan, Scope, SessionLimits, StageId, Staging, Watch, Watcher, WriteRequest, Written,
+    AddEntry, Answer, Body, Command, Commit, Condition, Expected, LEVEL, LEVEL_OF_MAP_TXNS, MapName, MapTxn,
+    MemoryEngine, Operation, Refusal, Scan, Scope, SessionLimits, StageId, Staging, Watch, Watcher,
+    WriteRequest, Written,
 };
 
 use crate::common::{

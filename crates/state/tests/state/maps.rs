@@ -2,10 +2,9 @@
 
 use raftmap_raft::Payload;
 use raftmap_state::limits::{DROPPED_ROWS_PER_ENTRY, MAPS_MAX};
-use raftmap_state::live::Body;
 use raftmap_state::{
-    Answer, Awaited, Damage, Engine, Expected, LEVEL, MemoryEngine, Operation, PublishEntry, Put, Refusal,
-    Scan, SessionLimits, Snapshot, Watch, Watcher, WriteRequest,
+    Answer, Awaited, Body, Damage, Engine, Expected, LEVEL, MemoryEngine, Operation, PublishEntry, Put,
+    Refusal, Scan, SessionLimits, Snapshot, Watch, Watcher, WriteRequest,
 };
 
 use crate::common::{

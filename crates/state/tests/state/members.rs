@@ -3,8 +3,7 @@
 use std::collections::BTreeSet;
 
 use raftmap_raft::{LogIndex, Membership, NodeId, Payload};
-use raftmap_state::live::Body;
-use raftmap_state::{Answer, Member, MemberAddress, Refusal};
+use raftmap_state::{Answer, Body, Member, MemberAddress, Refusal};
 
 use crate::common::{Server, member_address, timeless};
 

@@ -7,12 +7,11 @@ use std::num::NonZeroU64;
 use bytes::Bytes;
 use raftmap_raft::{LogIndex, Membership, NodeId};
 use raftmap_state::limits::answer_bytes;
-use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    AddEntry, Answer, Condition, DeleteAnswer, DropMapAnswer, ElementsEntry, Expected, ExpireAtEntry,
-    ExtendEntry, MapName, Member, NewSession, Operation, OperationResult, PutAnswer, PutEntry, Record,
-    Refusal, RenameEntry, SessionId, SessionLimits, SessionOpened, SessionTag, TimeOffset, TxnAnswer, Write,
-    WriteRequest,
+    AddEntry, Answer, Body, Command, Condition, DeleteAnswer, DropMapAnswer, ElementsEntry, Expected,
+    ExpireAtEntry, ExtendEntry, MapName, Member, NewSession, Operation, OperationResult, PutAnswer, PutEntry,
+    Record, Refusal, RenameEntry, SessionId, SessionLimits, SessionOpened, SessionTag, TimeOffset, TxnAnswer,
+    Write, WriteRequest,
 };
 
 #[derive(Clone, Default)]

@@ -9,7 +9,8 @@ use std::path::Path;
 
 use bytes::{Buf, Bytes};
 use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
-use raftmap_state::{Digest, DiskEngine, DiskOptions, Engine, MemoryEngine, StateMachine};
+use raftmap_state::{Digest, Engine, MemoryEngine, StateMachine};
+use raftmap_state_disk::{DiskEngine, DiskOptions};
 
 fn entries(path: &Path) -> Vec<(Entry, Digest)> {
     let mut rest = Bytes::from(fs::read(path).unwrap());

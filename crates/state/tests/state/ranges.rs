@@ -1,10 +1,9 @@
 //! What the state does for transactions that depend on ranges.
 
 use raftmap_raft::LogIndex;
-use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    Commit, KeyRange, LEVEL, LEVEL_OF_RANGE_TXNS, MapName, MapRange, MapTxn, MemoryEngine, Operation,
-    RangeCondition, RangeSummary, Summarizer,
+    Body, Command, Commit, KeyRange, LEVEL, LEVEL_OF_RANGE_TXNS, MapName, MapRange, MapTxn, MemoryEngine,
+    Operation, RangeCondition, RangeSummary, Summarizer,
 };
 
 use crate::common::{Server, at, bytes, entry, put, put_with_ttl, timeless, write};

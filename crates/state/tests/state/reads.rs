@@ -4,8 +4,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use raftmap_raft::{LogIndex, Payload};
-use raftmap_state::live::Body;
-use raftmap_state::{DiskEngine, DiskOptions, Engine, Get, MemoryEngine, Operation, ReadError, Record, Scan};
+use raftmap_state::{Body, Engine, Get, MemoryEngine, Operation, ReadError, Record, Scan};
+use raftmap_state_disk::{DiskEngine, DiskOptions};
 
 use crate::common::{
     Server, StopOnDrop, at, bytes, delete, entry, put, put_with_ttl, record, scan_all, txn, write,

@@ -6,13 +6,12 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use raftmap_raft::{Entry, GroupId, LogIndex, NodeId, Payload, Term};
-use raftmap_state::live::{Body, Command};
 use raftmap_state::validate::{InvalidRequest, KEY_BYTES_CEILING, RequestLimits, VALUE_BYTES_CEILING};
 use raftmap_state::{
-    Code, Condition, DecodeError, Delete, Engine, EngineError, Expected, Get, KeyRange, MapName, Member,
-    MemberAddress, MemoryEngine, MemorySnapshot, NewSession, Operation, Put, PutEntry, Refusal, RowChange,
-    Scan, SessionId, SessionLimits, SessionTag, StateError, StateMachine, TimeOffset, TraceContext, Txn,
-    Watch, Write, WriteRequest,
+    Body, Code, Command, Condition, DecodeError, Delete, Engine, EngineError, Expected, Get, KeyRange,
+    MapName, Member, MemberAddress, MemoryEngine, MemorySnapshot, NewSession, Operation, Put, PutEntry,
+    Refusal, RowChange, Scan, SessionId, SessionLimits, SessionTag, StateError, StateMachine, TimeOffset,
+    TraceContext, Txn, Watch, Write, WriteRequest,
 };
 
 use crate::common::{

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use raftmap_state::{DiskEngine, DiskOptions, DiskSnapshot, Engine, Row, RowChange, Snapshot};
+use raftmap_state::{Engine, Row, RowChange, Snapshot};
+use raftmap_state_disk::{DiskEngine, DiskOptions, DiskSnapshot};
 use tempfile::TempDir;
 
 const ROWS: u32 = 3000;

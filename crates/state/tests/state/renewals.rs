@@ -4,10 +4,9 @@
 use std::num::NonZeroU64;
 
 use raftmap_raft::Payload;
-use raftmap_state::live::Body;
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::{
-    AddEntry, Damage, Engine, Expected, ExpireAtEntry, ExtendEntry, LEVEL_OF_RENEWALS, MemoryEngine,
+    AddEntry, Body, Damage, Engine, Expected, ExpireAtEntry, ExtendEntry, LEVEL_OF_RENEWALS, MemoryEngine,
     Operation, OperationResult, Put, Record, Refusal, SessionLimits, WriteRequest,
 };
 

@@ -4,10 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-use raftmap_state::{
-    DiskEngine, DiskOptions, Engine, LEVEL, LEVEL_OF_HEADS, Loss, MapName, Repair, WriteRequest,
-    awaiting_repairs,
-};
+use raftmap_state::{Engine, LEVEL, LEVEL_OF_HEADS, MapName, WriteRequest, awaiting_repairs};
+use raftmap_state_disk::{DiskEngine, DiskOptions, Loss, Repair};
 use tempfile::TempDir;
 
 use crate::common::{Server, bytes, content_digest, delete, put};

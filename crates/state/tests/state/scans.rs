@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftmap_raft::{GroupId, LogIndex};
-use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    ContentDigest, Digest, DiskEngine, DiskOptions, Engine, EngineError, Ingest, MemoryEngine, StateMachine,
+    Body, Command, ContentDigest, Digest, Engine, EngineError, Ingest, MemoryEngine, StateMachine,
 };
+use raftmap_state_disk::{DiskEngine, DiskOptions};
 
 use crate::common::{Server, at, open, put, write};
 

@@ -1,9 +1,8 @@
 //! Exactly-once writes.
 
 use raftmap_raft::{LogIndex, Payload, Term};
-use raftmap_state::live::Body;
 use raftmap_state::{
-    Answer, Engine, MapName, MemoryEngine, NewSession, Operation, PutAnswer, Refusal, SessionId,
+    Answer, Body, Engine, MapName, MemoryEngine, NewSession, Operation, PutAnswer, Refusal, SessionId,
     SessionLimits, SessionOpened, SessionTag, Snapshot, Write, WriteRequest,
 };
 

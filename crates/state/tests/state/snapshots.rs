@@ -7,12 +7,12 @@ use std::time::Instant;
 use bytes::Bytes;
 use proptest::prelude::*;
 use raftmap_raft::{Entry, GroupId, LogIndex, LogPosition, Membership, NodeId, Payload, Term};
-use raftmap_state::live::Body;
 use raftmap_state::{
-    CHUNK_BYTES_MAX, Damage, Delete, Digest, DiskEngine, DiskOptions, Engine, EngineError, Ingest, Member,
-    MemoryEngine, MemoryIngest, MemorySnapshot, Put, PutEntry, Row, RowChange, Snapshot, SnapshotError,
-    SnapshotInstall, SnapshotReader, StateMachine, WriteRequest,
+    Body, CHUNK_BYTES_MAX, Damage, Delete, Digest, Engine, EngineError, Ingest, Member, MemoryEngine,
+    MemoryIngest, MemorySnapshot, Put, PutEntry, Row, RowChange, Snapshot, SnapshotError, SnapshotInstall,
+    SnapshotReader, StateMachine, WriteRequest,
 };
+use raftmap_state_disk::{DiskEngine, DiskOptions};
 
 use crate::common::{SMALL_SESSIONS, Server, at, content_digest, open, put, tag, tagged, timeless, write};
 use crate::crash::{copy, eventful_log, open_on_disk};

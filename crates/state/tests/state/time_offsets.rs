@@ -3,10 +3,9 @@
 use std::num::NonZeroU64;
 
 use raftmap_raft::LogIndex;
-use raftmap_state::live::Body;
 use raftmap_state::{
-    Expected, ExpireAtEntry, LEVEL_OF_TIME_OFFSETS, MemoryEngine, MemoryIngest, OfNewCluster, Operation,
-    TimeOffset, Watch, Watcher,
+    Body, Expected, ExpireAtEntry, LEVEL_OF_TIME_OFFSETS, MemoryEngine, MemoryIngest, OfNewCluster,
+    Operation, TimeOffset, Watch, Watcher,
 };
 
 use crate::common::{Server, at, bytes, condition, open, put_with_ttl, txn, write};

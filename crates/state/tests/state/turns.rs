@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use raftmap_raft::{LogIndex, Payload};
-use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    Claim, Commit, KeyRange, LEVEL, LEVEL_OF_TURNS, MapName, MemoryEngine, Operation, PackedTxn, Scope, Turn,
-    TurnId, TurnStep, Unwritten,
+    Body, Claim, Command, Commit, KeyRange, LEVEL, LEVEL_OF_TURNS, MapName, MemoryEngine, Operation,
+    PackedTxn, Scope, Turn, TurnId, TurnStep, Unwritten,
 };
 
 use crate::common::{

@@ -5,12 +5,12 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use raftmap_state::live::Body;
 use raftmap_state::versioned::{GRACE_MS, Operation, Request};
 use raftmap_state::{
-    Damage, Digest, DiskEngine, DiskOptions, DiskSpace, Engine, LEVEL, LEVEL_OF_VERSIONS, MemoryEngine,
-    ReadMemory, Scan, Snapshot as _, StateMachine, attempt, shadow,
+    Body, Damage, Digest, DiskSpace, Engine, LEVEL, LEVEL_OF_VERSIONS, MemoryEngine, ReadMemory, Scan,
+    Snapshot as _, StateMachine, attempt,
 };
+use raftmap_state_disk::{DiskEngine, DiskOptions, shadow};
 
 use crate::common::{Server, at, content_digest, delete, open, put, scan_all, write};
 use crate::crash::copy;

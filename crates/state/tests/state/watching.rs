@@ -7,9 +7,8 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use raftmap_raft::{LogIndex, Payload};
-use raftmap_state::live::Body;
 use raftmap_state::{
-    Answer, ChangeCause, Engine, KeyRange, LEVEL, MapChange, MapName, MemoryEngine, Moment, Operation,
+    Answer, Body, ChangeCause, Engine, KeyRange, LEVEL, MapChange, MapName, MemoryEngine, Moment, Operation,
     PublishEntry, Record, Refusal, Scan, StateMachine, TimeOffset, Watch, WatchFrom, WatchPage, Watcher,
     WriteRequest,
 };

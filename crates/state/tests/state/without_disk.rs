@@ -6,9 +6,9 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use raftmap_state::live::Body;
 use raftmap_state::{
-    Engine, EngineError, MemoryEngine, MemorySnapshot, Operation, Put, Row, RowChange, Snapshot, WriteRequest,
+    Body, Engine, EngineError, MemoryEngine, MemorySnapshot, Operation, Put, Row, RowChange, Snapshot,
+    WriteRequest,
 };
 
 use crate::common::{

@@ -9,6 +9,7 @@ use raftmap_client::Client;
 use raftmap_proto::v1::ChangeEtcdRequest;
 use raftmap_redis::dump::SavedHash;
 use raftmap_state::{ElementChanges, KeyRange, MapName, Record};
+use raftmap_state_disk::DiskEngine;
 
 use super::keys::{Content, Keys, Source};
 use super::loaded::{Loaded, only};
@@ -206,7 +207,7 @@ fn difference(saved: Option<Content>, current: Option<Content>, has_same_fields:
     }
 }
 
-fn see_part(hash: &mut SavedHash, part: Bytes) -> Result<(), Failure> {
+fn see_part(hash: &mut SavedHash<DiskEngine>, part: Bytes) -> Result<(), Failure> {
     let invalid = |error| Failure::Failed(format!("the server has sent invalid elements: {error}"));
     let mut elements = ElementChanges::decode(part).map_err(invalid)?.iter();
     elements

@@ -1,11 +1,10 @@
 //! A backup as a state machine in a temporary folder.
 
 use bytes::Bytes;
-use raftmap::backup::BackupSummary;
+use raftmap_node::backup::BackupSummary;
 use raftmap_redis::dump::SavedHash;
-use raftmap_state::{
-    DiskEngine, Excerpt, Ingest, KeyRange, MapName, Reader, Record, Scan, ScanCursor, StateMachine,
-};
+use raftmap_state::{Excerpt, Ingest, KeyRange, MapName, Reader, Record, Scan, ScanCursor, StateMachine};
+use raftmap_state_disk::DiskEngine;
 
 use crate::backups::backup_file::BackupFile;
 use crate::backups::cluster_label::ClusterLabel;
@@ -80,7 +79,7 @@ impl Loaded {
         key: &Record,
         later: Option<&Record>,
         now_ms: u64,
-    ) -> Result<Option<SavedHash>, Failure> {
+    ) -> Result<Option<SavedHash<DiskEngine>>, Failure> {
         SavedHash::of(&self.reader, map, key, later, now_ms).map_err(unusable_copy)
     }
 

@@ -33,7 +33,7 @@ use super::check_backups;
 use super::cluster_label::ClusterLabel;
 use crate::client::cluster_time::ClusterTime;
 use crate::client::connect::ConnectArgs;
-use crate::client::features::{Features, Limits};
+use crate::client::limits::Limits;
 use crate::client::map_notes;
 use crate::exit::{self, Failure};
 use crate::import::send::batches::BATCH_BYTES_MAX;
@@ -135,13 +135,7 @@ impl Revert {
     }
 
     async fn revert(&self, backup: &Loaded, client: &Client, selection: &Selection) -> Result<(), Failure> {
-        let time = ClusterTime::of(client).await?;
-        if time.is_none() {
-            note!(
-                "raftmap: the server is older than 0.4.0: this machine's clock decides what has expired, and in the map etcd, writes from now on can be overwritten"
-            );
-        }
-        let comparison = &Comparison::new(backup, client, time.unwrap_or_else(ClusterTime::of_this_machine));
+        let comparison = &Comparison::new(backup, client, ClusterTime::of(client).await?);
         let (plan, steps) = Plan::of(comparison, selection).await?;
         self.show(backup, &ClusterLabel::of_running(client).await?, &plan)?;
         let mut outcome = Outcome { counts: plan.counts, ..Outcome::default() };
@@ -152,9 +146,7 @@ impl Revert {
                 let answer = tokio::task::spawn_blocking(move || confirm(&question)).await;
                 answer.map_err(|_| Failure::Interrupted)??;
             }
-            let writer =
-                Writer { comparison, features: Features::of(client).await?, swaps_etcd: time.is_some() };
-            outcome = writer.run(&plan, steps).await?;
+            outcome = Writer { comparison }.run(&plan, steps).await?;
         } else if plan.counts.in_backup() == 0 {
             let with_keys: Vec<_> = backup.maps()?.iter().map(|map| map.as_str().to_owned()).collect();
             let note = map_notes::of_empty(&self.connect.map()?, &with_keys).filter(|_| !self.all_maps);

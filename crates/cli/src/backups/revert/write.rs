@@ -5,13 +5,12 @@ use std::time::Instant;
 
 use futures::stream::{FuturesUnordered, StreamExt};
 use raftmap_client::{Client, Code, Error, Expected, Operation};
-use raftmap_proto::v1::{ChangeEtcdRequest, EtcdChange, SwapEtcdRequest};
+use raftmap_proto::v1::{EtcdChange, SwapEtcdRequest};
 use raftmap_state::Record;
 
 use super::compare::{Comparison, Difference};
 use super::plan::{Counts, Plan, SAMPLES_MAX, Step, Steps};
 use crate::backups::temporary::unusable_copy;
-use crate::client::features::Features;
 use crate::exit::Failure;
 use crate::import::progress::progress_bar;
 use crate::import::send::batches::{BATCH_BYTES_MAX, BATCH_LINES_MAX};
@@ -49,9 +48,6 @@ impl From<CollectionError> for WriteError {
 
 pub(super) struct Writer<'a> {
     pub(super) comparison: &'a Comparison<'a>,
-    pub(super) features: Features,
-    /// Whether the servers have the call `SwapEtcd`.
-    pub(super) swaps_etcd: bool,
 }
 
 impl Writer<'_> {
@@ -139,7 +135,7 @@ impl Writer<'_> {
         }
         Ok(match steps {
             // An ordinary transaction returns the value that it replaces, which may be too large.
-            [step] if self.features.has_large_writes() => txn.commit_large(step.bytes).await?,
+            [step] => txn.commit_large(step.bytes).await?,
             _ => txn.await?.succeeded,
         })
     }
@@ -147,7 +143,7 @@ impl Writer<'_> {
     async fn write_collection(&self, client: &Client, step: &Step) -> Result<bool, WriteError> {
         let (saved, mut elements) = self.comparison.backup.get(&step.map, &step.key)?;
         let Some(expiry) = self.expiry_of(&saved) else { return Ok(false) };
-        let mut collection = Collection::new(client, self.features, saved.key);
+        let mut collection = Collection::new(client, saved.key);
         while let Some(part) = elements.next_page(0).map_err(unusable_copy)?.records.pop() {
             collection.add(part.value).await?;
         }
@@ -160,10 +156,6 @@ impl Writer<'_> {
             let saved = (*difference != Difference::Newer).then(|| backup.get(map, key)).transpose()?;
             let value = saved.map(|(saved, _)| saved.value);
             changes.push(EtcdChange { key: key.clone(), value, lease: backup.lease_of(key)? });
-        }
-        if !self.swaps_etcd {
-            let changed = client.change_etcd(ChangeEtcdRequest { changes, ..Default::default() }).await?;
-            return Ok(changed.missing_leases.is_empty());
         }
         let mod_revisions = steps.iter().map(|step| step.revision.cast_signed()).collect();
         Ok(client.swap_etcd(SwapEtcdRequest { changes, mod_revisions, ..Default::default() }).await?)

@@ -59,7 +59,9 @@ impl Connection {
     }
 
     async fn connect(Access { address, tls, .. }: &Access) -> Result<Self, Box<dyn Error + Send + Sync>> {
-        let config = ClientConfig::new(address.uri.clone()).with_default_max_message_size(RESPONSE_BYTES_MAX);
+        let config = ClientConfig::new(address.uri.clone())
+            .with_compression(connectrpc::CompressionRegistry::new())
+            .with_default_max_message_size(RESPONSE_BYTES_MAX);
         let tcp = TcpStream::connect(&*look_up(&address.host, address.port).await?).await?;
         tcp.set_nodelay(true)?;
         let Some(tls) = tls else { return Ok(Self(Grpc::over(Box::new(tcp), config).await?)) };

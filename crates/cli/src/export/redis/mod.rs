@@ -142,9 +142,9 @@ impl ForRedis<'_> {
         client: &Client,
         selection: &Selection,
     ) -> Result<(BufReader<File>, Exported), Stop> {
-        let time = ClusterTime::of(client).await?.unwrap_or_else(ClusterTime::of_this_machine);
+        let time = ClusterTime::of(client).await?;
         let mut file = RecordFile::new(self.server.map(Server::target).unwrap_or_default(), time.now_ms())?;
-        // Only a cluster of an earlier version cannot list its maps. For other errors, the scans fail, too.
+        // If this fails, the scans fail too, and report the error.
         let maps =
             if selection.maps.len() > 1 { client.maps().await.unwrap_or_default() } else { Vec::new() };
         let (databases, other_maps): (Vec<_>, _) =
@@ -159,7 +159,7 @@ impl ForRedis<'_> {
         let is_move = selection.maps.len() > 1 && selection.range == KeyRange::default();
         let settings = if is_move { settings(client).await? } else { SettingsResponse::default() };
         let later = read::census(client, selection).await?;
-        let now_ms = ClusterTime::of(client).await?.unwrap_or(time).now_ms();
+        let now_ms = ClusterTime::of(client).await?.now_ms();
         let has_changed = counts.census.differs_from(&later, now_ms);
         Ok((records, Exported { counts, revisions, other_maps, has_changed, settings }))
     }

@@ -5,8 +5,8 @@
 
 use std::num::NonZeroU64;
 
-use raftmap::backup::{BackupError, BackupReader};
 use raftmap_client::{Client, Code, Entry, Error};
+use raftmap_node::backup::{BackupError, BackupReader};
 use raftmap_state::{KeyRange, MapName, Record, Scan};
 
 use super::census::Census;
@@ -69,12 +69,6 @@ async fn scan_all(
         let scan = if with_values { scan.elements() } else { scan.keys_only() }.await;
         let mut pages = match scan {
             Ok(pages) => pages,
-            // A cluster of an earlier version has only the default map.
-            Err(error)
-                if *database > 0 && maps.len() > 1 && error.cause().code == Some(Code::UNSUPPORTED) =>
-            {
-                break;
-            }
             Err(error) if maps.len() > 1 && error.cause().code == Some(Code::DENIED) => {
                 return Err(Stop::Failed(Failure::Failed(format!(
                     "cannot read database {database}, which is {}: {}\nUse a user who may read all databases, or export \

@@ -26,7 +26,6 @@ use super::users;
 use crate::client::connect::ConnectArgs;
 use crate::client::etcd::access::Access;
 use crate::client::etcd::source::{self, Cursor, Leases, Snapshot, Source, Users};
-use crate::client::features;
 use crate::exit::{self, Failure};
 use crate::io::output::{self, counted};
 
@@ -56,7 +55,6 @@ pub(super) fn run(
     let began = Instant::now();
     connect.block_on(async {
         let client = connect.cluster_client().await?;
-        features::check_versions(&client).await?;
         let (mut source, snapshot) = Source::open(&access).await.map_err(unreadable)?;
         let users = missing_users(&client, source.users().await.map_err(unreadable)?).await;
         if takes_over {

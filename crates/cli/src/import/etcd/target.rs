@@ -114,39 +114,13 @@ pub(super) async fn with_retries<T>(request: impl AsyncFn() -> Result<T, Error>)
 }
 
 fn is_in_use(error: &Error) -> bool {
-    is_rejection(error, "part", "the map has other keys")
+    is_rejection(error, "part")
 }
 
 fn lacks_lease(error: &Error) -> bool {
-    is_rejection(error, "entries.lease", "the lease does not exist")
+    is_rejection(error, "entries.lease")
 }
 
-/// Servers up to version 0.2.0 name no field. They send `released_text`, which cannot change any more.
-fn is_rejection(error: &Error, field: &str, released_text: &str) -> bool {
-    let cause = error.cause();
-    let is_of_release = cause.field.is_empty() && cause.reason.starts_with(released_text);
-    cause.code == Some(Code::INVALID) && (cause.field == field || is_of_release)
-}
-
-#[cfg(test)]
-mod tests {
-    use raftmap_client::Cause;
-
-    use super::*;
-
-    #[test]
-    fn only_the_rejection_of_a_released_server_is_known_by_its_text() {
-        let released = "the map has other keys, a higher revision, or has changed during the import";
-        for (field, reason, expected) in
-            [("part", "reworded", true), ("", released, true), ("revision", released, false)]
-        {
-            let cause = Cause {
-                code: Some(Code::INVALID),
-                field: field.into(),
-                reason: reason.into(),
-                ..Cause::default()
-            };
-            assert_eq!(is_in_use(&Error::NotApplied(Box::new(cause))), expected, "{field}: {reason}");
-        }
-    }
+fn is_rejection(error: &Error, field: &str) -> bool {
+    error.cause().code == Some(Code::INVALID) && error.cause().field == field
 }

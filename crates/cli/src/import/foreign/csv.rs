@@ -3,7 +3,7 @@
 use std::io::{BufRead, Read, Write};
 
 use csv::{ErrorKind, Position, ReaderBuilder, StringRecord};
-use raftmap::text;
+use raftmap_node::text;
 use serde_json::{Map, Value};
 
 use super::error::{ForeignError, NOT_UTF8};

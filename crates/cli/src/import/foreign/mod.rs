@@ -11,7 +11,7 @@ pub(super) mod redis;
 
 use std::io::{BufRead, Write};
 
-use raftmap::text;
+use raftmap_node::text;
 
 use self::csv::Table;
 use self::error::ForeignError;

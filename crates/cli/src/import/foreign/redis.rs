@@ -112,7 +112,7 @@ pub(crate) fn convert_dump(
             continue;
         }
         let invalid = |reason: String| ForeignError::Line(number, reason);
-        let dumped: Dumped = serde_json::from_slice(raftmap::text::strip_bom(&line))
+        let dumped: Dumped = serde_json::from_slice(raftmap_node::text::strip_bom(&line))
             .map_err(|error| invalid(format!("not a line of redis-dump: {error}")))?;
         let key = dumped.key.as_bytes();
         if !copy.accepts(dumped.db, key) {

@@ -1,8 +1,8 @@
-use raftmap_redis::{Kind, encode_collection};
+use raftmap_redis::dump::Value;
 
 use super::redis::redis_fields;
 use super::*;
-use crate::client::features::{Features, Limits};
+use crate::client::limits::Limits;
 use crate::import::input::source::Source;
 use crate::import::lines::{Format, Line, Lines};
 use crate::import::redis::redis_copy::{Databases, RedisCopy};
@@ -225,7 +225,7 @@ fn copied(
     convert: impl FnOnce(&mut RedisCopy) -> Result<(), ForeignError>,
 ) -> (Vec<(usize, Vec<Line>)>, String) {
     let limits = Limits { key_bytes_max: 4, value_bytes_max: 100 };
-    let mut copy = RedisCopy::new(Features { level: raftmap_state::LEVEL }, limits, databases);
+    let mut copy = RedisCopy::new(limits, databases);
     convert(&mut copy).unwrap();
     let (sources, left_out) = Source::of_databases(copy).unwrap();
     let lines = |source: Source| {
@@ -250,7 +250,7 @@ fn keys_of_redis_dump_expire_when_redis_would_have_deleted_them() {
     assert_eq!(left_out, "; 1 key left out: 1 of type graph");
     let lines = &databases[0].1;
     let found: Vec<_> = lines.iter().map(|line| (line.number, &line.value[..], line.expires_at_ms)).collect();
-    let (hash, _) = encode_collection(Kind::Hash, [("f".into(), "1".into())]);
+    let (hash, _) = Value::Hash(vec![("f".into(), "1".into(), None)]).encode().unwrap();
     assert_eq!(found, [(1, &b"blue"[..], None), (3, b"red", Some(61_000)), (5, &hash, None)]);
 }
 
@@ -276,7 +276,7 @@ fn the_databases_of_a_dump_go_to_their_maps_or_the_first_to_the_chosen_one() {
     let [(0, lines)] = &databases[..] else { panic!("{databases:?}") };
     let found: Vec<_> =
         lines.iter().map(|line| (&line.key[..], &line.value[..], line.expires_at_ms)).collect();
-    let (set, _) = encode_collection(Kind::Set, [("m".into(), "".into())]);
+    let (set, _) = Value::Set(vec!["m".into()]).encode().unwrap();
     assert_eq!(found, [(&b"a"[..], &b"1"[..], Some(5000)), (b"b", b"12", None), (b"s", &set, None)]);
 }
 

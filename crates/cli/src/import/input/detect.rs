@@ -3,8 +3,8 @@
 use std::ffi::OsStr;
 use std::path::Path;
 
-use raftmap::backup::is_backup;
-use raftmap::text;
+use raftmap_node::backup::is_backup;
+use raftmap_node::text;
 
 use crate::import::foreign::csv::{COLUMNS, Table};
 use crate::import::foreign::{dotenv, json};

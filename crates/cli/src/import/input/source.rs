@@ -9,7 +9,8 @@ use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use raftmap::text::{self, Utf16};
+use crate::io::text::{has_alternating_zeros, marked_utf16, transcode};
+use raftmap_node::text;
 use raftmap_redis::dump::is_dump;
 use raftmap_redis::map_of_database;
 
@@ -214,10 +215,13 @@ fn as_utf8_lines(
     mut file: File,
     mut head: Vec<u8>,
 ) -> io::Result<(File, Vec<u8>)> {
-    if let Some(order) = Utf16::of(&head) {
-        let mut copy = BufWriter::new(temporary()?);
-        order.decode(BufReader::new(file), &mut copy)?;
-        file = copy.into_inner().map_err(io::IntoInnerError::into_error)?;
+    if has_alternating_zeros(&head) {
+        return Err(io::Error::other("it looks like UTF-16 without a byte-order mark: save it as UTF-8"));
+    }
+    if let Some(encoding) = marked_utf16(&head) {
+        let mut copy = temporary()?;
+        transcode(encoding, BufReader::with_capacity(HEAD_BYTES, file), &mut copy)?;
+        file = copy;
         file.rewind()?;
         head = head_of(&mut file)?;
         file.rewind()?;

@@ -5,7 +5,7 @@
 
 use std::io::BufRead;
 
-use raftmap::text::strip_bom;
+use raftmap_node::text::strip_bom;
 
 use crate::import::foreign::csv::{Table, third_column};
 use crate::import::foreign::error::ForeignError;

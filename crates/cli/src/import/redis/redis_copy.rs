@@ -13,15 +13,12 @@ use raftmap_state::ElementChanges;
 use raftmap_state::internal::is_collection;
 use serde_json::json;
 
-use crate::client::features::{Features, Limits, level_of};
+use crate::client::limits::Limits;
 use crate::import::left_out::LeftOut;
 use crate::import::numbered_lines::{NumberedLines, entry, temporary};
 
 /// The maximum size of the elements in one line, which is one request. A single element can be larger.
 const LINE_BYTES_MAX: usize = 64 << 10;
-
-/// The reason for leaving out what only later versions can store.
-const NEEDS_UPGRADE: &str = "(upgrade all servers of the cluster first)";
 
 /// Where the keys go.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,7 +32,6 @@ pub(crate) enum Databases {
 }
 
 pub(crate) struct RedisCopy {
-    features: Features,
     limits: Limits,
     pub(crate) databases: Databases,
     pub(crate) files: BTreeMap<u64, NumberedLines<BufWriter<File>>>,
@@ -43,13 +39,13 @@ pub(crate) struct RedisCopy {
 }
 
 impl RedisCopy {
-    pub(crate) fn new(features: Features, limits: Limits, databases: Databases) -> Self {
-        Self { features, limits, databases, files: BTreeMap::new(), left_out: LeftOut::default() }
+    pub(crate) fn new(limits: Limits, databases: Databases) -> Self {
+        Self { limits, databases, files: BTreeMap::new(), left_out: LeftOut::default() }
     }
 
     /// The largest string or element that is imported.
     pub(crate) fn value_bytes_max(&self) -> usize {
-        self.limits.imported_bytes_max(self.features)
+        self.limits.imported_bytes_max()
     }
 
     /// Whether a key with this name is imported. If not, records it as left out.
@@ -62,9 +58,6 @@ impl RedisCopy {
                 format!("of database {database} (only without --map are all imported)")
             }
             Databases::All if database >= DATABASES as u64 => format!("of database {database}"),
-            Databases::All if database > 0 && !self.features.has_maps() => {
-                format!("of database {database} {NEEDS_UPGRADE}")
-            }
             _ if key.is_empty() => "without a name".to_owned(),
             _ if key.len() > self.limits.key_bytes_max => "whose name is too long".to_owned(),
             _ => return true,
@@ -88,7 +81,7 @@ impl RedisCopy {
         let (value, elements) = match self.encode(value) {
             Ok(encoded) => encoded,
             Err(why) => {
-                self.left_out.add(&why, key);
+                self.left_out.add(why, key);
                 return Ok(());
             }
         };
@@ -116,24 +109,13 @@ impl RedisCopy {
         Ok(())
     }
 
-    fn encode(&self, value: Value) -> Result<(Bytes, Option<ElementChanges>), String> {
-        let (name, is_string) = (value.type_name(), matches!(value, Value::String(_)));
+    fn encode(&self, value: Value) -> Result<(Bytes, Option<ElementChanges>), &'static str> {
         if value.largest_bytes() > self.value_bytes_max() {
-            let advice = if self.features.has_large_writes() { "" } else { NEEDS_UPGRADE };
-            return Err(format!("whose value is too large {advice}").trim_end().to_owned());
+            return Err("whose value is too large");
         }
         if matches!(&value, Value::String(string) if is_collection(string)) {
-            return Err("whose string begins as raftmap's collections do".to_owned());
+            return Err("whose string begins as raftmap's collections do");
         }
-        let (value, elements) = value.encode_at(self.features.level, self.limits.value_bytes_max)?;
-        match () {
-            () if is_string || level_of(&value, elements.is_some()) <= self.features.level.max(1) => {
-                Ok((value, elements))
-            }
-            () if name == "hash" => {
-                Err(format!("with a hash above 1 MiB, or whose fields expire {NEEDS_UPGRADE}"))
-            }
-            () => Err(format!("of type {name} {NEEDS_UPGRADE}")),
-        }
+        value.encode()
     }
 }

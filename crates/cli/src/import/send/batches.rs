@@ -10,7 +10,6 @@ use raftmap_state::internal::needs_elements;
 use super::collection::{Collection, CollectionError, is_large};
 use super::in_flight::slow_link_hint;
 use crate::client::cluster_time::ClusterTime;
-use crate::client::features::Features;
 use crate::exit::Failure;
 use crate::import::lines::{Line, LineError};
 use crate::import::progress::{Witness, Written};
@@ -70,7 +69,7 @@ impl<I: Iterator<Item = Result<Line, LineError>>> Iterator for Batches<I> {
 /// With the line that caused the failure, and what to do.
 pub(in crate::import) async fn write_batch(
     client: &Client,
-    (features, time): (Features, ClusterTime),
+    time: ClusterTime,
     request: u64,
     batch: Vec<Line>,
 ) -> Result<Written, Failure> {
@@ -81,7 +80,7 @@ pub(in crate::import) async fn write_batch(
     // A request has one expiry time for all its keys, so each expiring line needs its own request. So does each line
     // with elements or a large value.
     let writes = others.len() + usize::from(!permanent.is_empty());
-    let each = try_join_all(others.iter().map(|line| put_alone(client, features, time, line)));
+    let each = try_join_all(others.iter().map(|line| put_alone(client, time, line)));
     let written = tokio::try_join!(put_permanent(client, &permanent), each);
     let (witness, was_written) =
         written.map_err(|failure| if writes > 1 { failure.after_a_write() } else { failure })?;
@@ -115,20 +114,15 @@ async fn put_permanent(client: &Client, lines: &[Line]) -> Result<Option<Witness
 
 /// Writes a line that expires, has elements or is large. Returns `false` if it has already expired.
 /// The expiry time is sent as a TTL, so the stored one can be off by the duration of the request.
-async fn put_alone(
-    client: &Client,
-    features: Features,
-    time: ClusterTime,
-    line: &Line,
-) -> Result<bool, Failure> {
+async fn put_alone(client: &Client, time: ClusterTime, line: &Line) -> Result<bool, Failure> {
     let now = Duration::from_millis(time.now_ms());
     let until = Duration::from_millis(line.expires_at_ms.unwrap_or(u64::MAX));
     let Some(ttl) = until.checked_sub(now).filter(|ttl| ttl.as_millis() > 0) else { return Ok(false) };
     let (key, value, ttl) = (line.key.clone(), line.value.clone(), line.expires_at_ms.map(|_| ttl));
     if has_elements(line) {
-        return put_with_elements(client, features, line, ttl).await.map(|()| true);
+        return put_with_elements(client, line, ttl).await.map(|()| true);
     }
-    let written = match (features.has_large_writes() && is_large(value.len()), ttl) {
+    let written = match (is_large(value.len()), ttl) {
         (false, None) => client.put(key, value).await.map(drop),
         (false, Some(ttl)) => client.put(key, value).ttl(ttl).await.map(drop),
         (true, ttl) => {
@@ -146,19 +140,9 @@ fn has_elements(line: &Line) -> bool {
     !line.elements.is_empty() || needs_elements(&line.value)
 }
 
-/// Whether a line has a value or an element that [`is_large`].
-pub(crate) fn has_large_part(line: &Line) -> bool {
-    line.elements.iter().chain([&line.value]).any(|part| is_large(part.len()))
-}
-
-async fn put_with_elements(
-    client: &Client,
-    features: Features,
-    line: &Line,
-    ttl: Option<Duration>,
-) -> Result<(), Failure> {
+async fn put_with_elements(client: &Client, line: &Line, ttl: Option<Duration>) -> Result<(), Failure> {
     let put = async {
-        let (mut collection, key) = (Collection::new(client, features, line.key.clone()), line.key.clone());
+        let (mut collection, key) = (Collection::new(client, line.key.clone()), line.key.clone());
         for part in &line.elements {
             collection.add(part.clone()).await?;
         }

@@ -8,8 +8,6 @@ use raftmap_redis::dump::timer_of;
 use raftmap_state::internal::import_key;
 use raftmap_state::validate::RequestLimits;
 
-use crate::client::features::Features;
-
 /// The time to live of a temporary key, so that an interruption does not leave it behind.
 const TEMPORARY_TTL: Duration = Duration::from_secs(3600);
 
@@ -32,7 +30,6 @@ pub(crate) enum CollectionError {
 /// A large request can be applied twice, so ordinary ones create and rename the key.
 pub(crate) struct Collection<'a> {
     client: &'a Client,
-    features: Features,
     key: Bytes,
     temporary: Bytes,
     exists: bool,
@@ -41,9 +38,9 @@ pub(crate) struct Collection<'a> {
 }
 
 impl<'a> Collection<'a> {
-    pub(crate) fn new(client: &'a Client, features: Features, key: Bytes) -> Self {
+    pub(crate) fn new(client: &'a Client, key: Bytes) -> Self {
         let temporary = import_key(&key, fastrand::u64(..));
-        Self { client, features, key, temporary, exists: false, held: None }
+        Self { client, key, temporary, exists: false, held: None }
     }
 
     /// Adds encoded elements.
@@ -100,7 +97,7 @@ impl<'a> Collection<'a> {
 
     /// Sends a transaction whose largest part has `bytes` bytes. Returns whether its conditions held.
     async fn commit(&self, txn: Txn<'_>, bytes: usize) -> Result<bool, Error> {
-        match self.features.has_large_writes() && is_large(bytes) {
+        match is_large(bytes) {
             true => txn.commit_large(bytes).await,
             false => Ok(txn.await?.succeeded),
         }

@@ -11,7 +11,6 @@ use raftmap_state::internal::is_timer;
 use raftmap_state::validate::{RequestLimits, VALUE_BYTES_CEILING};
 
 use super::collection::is_large;
-use crate::client::features::Features;
 use crate::exit::Failure;
 use crate::import::lines::Line;
 
@@ -49,18 +48,17 @@ impl Largest {
     }
 
     /// The refusal of the first line that is too large. The import itself reports other failures.
-    pub(crate) async fn refusal(&self, client: &Client, features: Features) -> Option<Failure> {
+    pub(crate) async fn refusal(&self, client: &Client) -> Option<Failure> {
         let ordinary_bytes_max = RequestLimits::default().value_bytes_max;
-        let is_large_write = |bytes| features.has_large_writes() && is_large(bytes);
         let mut value_bytes = self.value.value_bytes.max(self.large_value.value_bytes);
-        if is_large_write(value_bytes) && value_bytes <= VALUE_BYTES_CEILING {
+        if is_large(value_bytes) && value_bytes <= VALUE_BYTES_CEILING {
             // Large writes are limited only where ordinary ones have less than the default.
             value_bytes = ordinary_bytes_max;
         }
         // Probe the largest key and value together. If they fit, `?` returns `None`. Otherwise, find the line to report.
-        too_large(client, Sizes { value_bytes, ..self.key }, is_large_write(value_bytes)).await?;
+        too_large(client, Sizes { value_bytes, ..self.key }).await?;
         for sizes in [self.key, self.value, self.large_value] {
-            if let Some(reason) = too_large(client, sizes, is_large_write(sizes.value_bytes)).await {
+            if let Some(reason) = too_large(client, sizes).await {
                 return Some(Failure::Usage(format!(
                     "line {}: {reason}\nNothing was written.",
                     sizes.number
@@ -72,7 +70,7 @@ impl Largest {
 }
 
 /// Sends a probe. Returns why the sizes are too large; `None` if they fit, or if the probe fails for another reason.
-async fn too_large(client: &Client, sizes: Sizes, is_large_write: bool) -> Option<String> {
+async fn too_large(client: &Client, sizes: Sizes) -> Option<String> {
     let Sizes { key_bytes, value_bytes, .. } = Some(sizes).filter(|sizes| sizes.key_bytes > 0)?;
     if value_bytes > VALUE_BYTES_CEILING {
         return Some(format!(
@@ -81,6 +79,7 @@ async fn too_large(client: &Client, sizes: Sizes, is_large_write: bool) -> Optio
     }
     let txn = client.txn().when(vec![b'k'; key_bytes], Expected::Value(vec![0; value_bytes].into()));
     let txn = txn.then(Operation::delete(""));
-    let error = if is_large_write { txn.commit_large(value_bytes).await.err() } else { txn.await.err() }?;
+    let error =
+        if is_large(value_bytes) { txn.commit_large(value_bytes).await.err() } else { txn.await.err() }?;
     (error.cause().code == Some(Code::TOO_LARGE)).then(|| error.cause().reason.clone())
 }

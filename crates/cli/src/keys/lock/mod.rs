@@ -109,7 +109,7 @@ struct Outcome {
 }
 
 fn parse_ttl(text: &str) -> Result<Duration, &'static str> {
-    Some(raftmap::text::parse_ttl(text)?).filter(|ttl| ttl.as_secs() > 0).ok_or("it must be at least 1s")
+    Some(raftmap_node::text::parse_ttl(text)?).filter(|ttl| ttl.as_secs() > 0).ok_or("it must be at least 1s")
 }
 
 impl Lock {

@@ -6,7 +6,7 @@
 
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, StatusCode, header};
-use raftmap::front::is_of_this_machine;
+use raftmap_node::front::is_of_this_machine;
 
 /// Why a request is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

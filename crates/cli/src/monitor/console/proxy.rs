@@ -16,9 +16,8 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use raftmap::api::collections::decode;
-use raftmap::front::console_page;
 use raftmap_client::Security;
+use raftmap_node::front::console_page;
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -123,13 +122,6 @@ impl ProxyState {
         let Ok(body) = Limited::new(body, REQUEST_BYTES_MAX).collect().await else {
             return error(StatusCode::PAYLOAD_TOO_LARGE, "out_of_range", "the request is too large");
         };
-        // Older servers lack this call.
-        if parts.uri.path() == "/raftmap.v1.Collections/Decode" {
-            return match serde_json::from_slice(&body.to_bytes()) {
-                Ok(request) => json_response(StatusCode::OK, &json!(decode(&request).unwrap_or_default())),
-                Err(invalid) => error(StatusCode::BAD_REQUEST, "invalid_argument", &invalid.to_string()),
-            };
-        }
         let path = parts.uri.path_and_query().cloned().unwrap_or(PathAndQuery::from_static("/"));
         match self.forward(path, forwarded_headers(&parts.headers), body.to_bytes()).await {
             Ok(response) => response.map(Full::new),
@@ -164,10 +156,7 @@ fn refused(Refusal { status, code, reason }: Refusal) -> Response<Full<Bytes>> {
 
 /// An error response in the format that servers use.
 fn error(status: StatusCode, code: &str, message: &str) -> Response<Full<Bytes>> {
-    json_response(status, &json!({ "code": code, "message": message }))
-}
-
-fn json_response(status: StatusCode, body: &serde_json::Value) -> Response<Full<Bytes>> {
+    let body = json!({ "code": code, "message": message });
     let mut response = Response::new(Full::new(body.to_string().into()));
     *response.status_mut() = status;
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));

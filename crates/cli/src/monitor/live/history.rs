@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
 
-use raftmap::survey::{ClusterView, MemberView};
+use raftmap_node::survey::{ClusterView, MemberView};
 
 use crate::client::explain;
 use crate::monitor::status;

@@ -5,7 +5,6 @@
 //! | `history` | the history of a cluster: request rates and events |
 //! | `screen` | draws a screen, which depends only on its arguments |
 //! | `servers` | the table of servers |
-//! | `wrap` | wraps text |
 //! | `terminal` | takes over the terminal, reads keys, and restores it |
 
 pub(crate) mod format;
@@ -13,4 +12,3 @@ pub(crate) mod history;
 pub(crate) mod screen;
 mod servers;
 pub(crate) mod terminal;
-mod wrap;

@@ -15,7 +15,6 @@ use ratatui::widgets::{Clear, Paragraph, Sparkline};
 use super::format::{framed, grouped, micros};
 use super::history::{Event, History, Kind};
 use super::servers::Servers;
-use super::wrap::wrapped;
 use crate::client::explain;
 
 /// The columns that the title of a rate needs, including its frame.
@@ -194,7 +193,8 @@ impl Overlay<'_> {
         let width =
             u16::try_from(longest + 4).unwrap_or(u16::MAX).clamp(40, whole.width.saturating_sub(4).max(40));
         let inner = usize::from(width.saturating_sub(4)).max(1);
-        let rows: Vec<String> = self.lines.iter().flat_map(|line| wrapped(line, inner)).collect();
+        let rows: Vec<String> =
+            self.lines.iter().flat_map(|line| textwrap::wrap(line, inner)).map(String::from).collect();
         let height = u16::try_from(rows.len() + 2).unwrap_or(u16::MAX).min(whole.height.saturating_sub(2));
         let area = whole.centered(Constraint::Length(width), Constraint::Length(height));
         let block = framed(format!(" {} ", self.title))
@@ -218,7 +218,9 @@ fn event(event: &Event, width: usize) -> Vec<Line<'static>> {
     };
     let time = format!(" {:8.2} s  ", event.at.as_secs_f64());
     let indent = " ".repeat(time.len() + 2);
-    let texts = wrapped(&event.text, width.saturating_sub(indent.len()));
+    let texts = Vec::from_iter(
+        textwrap::wrap(&event.text, width.saturating_sub(indent.len())).into_iter().map(String::from),
+    );
     let line = |(index, text): (usize, String)| match index {
         0 => Line::from(vec![
             Span::styled(time.clone(), Style::new().add_modifier(Modifier::DIM)),
@@ -241,8 +243,8 @@ fn keys<'a>(keys: &'a [(&'a str, &'a str)]) -> Line<'a> {
 mod tests {
     use std::time::Instant;
 
-    use raftmap::survey::{ClusterView, MemberView};
     use raftmap_client::MemberStatus;
+    use raftmap_node::survey::{ClusterView, MemberView};
     use raftmap_proto::v1::member_status::State;
     use raftmap_raft::NodeId;
     use ratatui::Terminal;

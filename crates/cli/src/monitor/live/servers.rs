@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use raftmap::survey::{ClusterView, MemberView};
+use raftmap_node::survey::{ClusterView, MemberView};
 use ratatui::Frame;
 use ratatui::layout::{Constraint, Rect};
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::widgets::{Cell, Row, Table};
 
 use super::format::{framed, grouped, micros};
-use super::wrap::wrapped;
 use crate::client::explain;
 use crate::monitor::status;
 
@@ -75,10 +74,10 @@ impl Servers<'_> {
                 .to_owned(),
             _ => status::notes(member, self.view).join("; "),
         };
-        let mut lines = wrapped(&text, room);
+        let mut lines = Vec::from_iter(textwrap::wrap(&text, room).into_iter().map(String::from));
         if lines.len() > NOTE_LINES {
             lines.truncate(NOTE_LINES);
-            lines[NOTE_LINES - 1] = format!("{} …", lines[NOTE_LINES - 1].trim_end());
+            lines[NOTE_LINES - 1].push_str(" …");
         }
         lines
     }

@@ -10,13 +10,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use clap::Args;
-use raftmap::ReadAndWrite;
-use raftmap::front::{Admission, ClientPort, ClientPortConfig, ConnectionAcceptor, Security};
-use raftmap::local_cluster::free_loopback_addresses;
-use raftmap::node::{self, EtcdListen, Node, NodeConfig, NodeId, NodeOptions, ServerAddresses};
-use raftmap::observe::logs::{self, LogFormat};
-use raftmap::startup::{own_entry, read_identity};
 use raftmap_etcd::EtcdPort;
+use raftmap_node::front::{Admission, ClientPort, ClientPortConfig, ConnectionAcceptor, Security};
+use raftmap_node::node::{self, EtcdListen, Node, NodeConfig, NodeId, NodeOptions, ServerAddresses};
+use raftmap_node::observe::logs::{self, LogFormat};
+use raftmap_node::startup::{own_entry, read_identity};
+use raftmap_node::{ReadAndWrite, free_loopback_addresses};
 use raftmap_redis::RedisPort;
 use serde_json::json;
 use tokio::net::TcpListener;
@@ -144,14 +143,14 @@ impl Dev {
         config.etcd_listen =
             Some(EtcdListen { address: etcd_listener.local_addr().map_err(cannot_start)?, has_tls: false });
         if self.for_test {
-            raftmap::testing::for_test(&mut config);
+            raftmap_node::testing::for_test(&mut config);
         }
         // Nobody can join this server, so it never had peers.
         config.lone_start_wait = Duration::ZERO;
         config.space_reserve_bytes = self.space_reserve_mib.saturating_mul(1 << 20);
         // The engine adapts to the limit of open files, so raise that first.
         let connections_max = default_connections_max(PORTS);
-        raftmap::front::guard_memory().map_err(cannot_start)?;
+        raftmap_node::front::guard_memory().map_err(cannot_start)?;
         let is_open = self.insecure_listen.is_some();
         let mut options = NodeOptions::default();
         options.hides_client_address = is_open;

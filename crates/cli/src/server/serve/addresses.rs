@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use raftmap::startup::available;
+use raftmap_node::startup::available;
 use tokio::net::TcpListener;
 
 use crate::exit::{Failure, port_hint};

@@ -2,10 +2,10 @@
 
 use std::net::{IpAddr, SocketAddr};
 
-use raftmap::NodeConfig;
-use raftmap::startup::read_identity;
-use raftmap::users::Remarks;
 use raftmap_log::Identity;
+use raftmap_node::NodeConfig;
+use raftmap_node::startup::read_identity;
+use raftmap_node::users::Remarks;
 
 use super::redis_access::PASSWORD_VARIABLE;
 use super::security::Checked;

@@ -1,7 +1,7 @@
 //! Divides the open files of a server among its ports.
 
-use raftmap::front::open_files::{possible_connections, raise_file_limit, warn_of_file_limit};
-use raftmap::front::{OWN_CONNECTIONS, share_open_files};
+use raftmap_node::front::open_files::{possible_connections, raise_file_limit, warn_of_file_limit};
+use raftmap_node::front::{OWN_CONNECTIONS, share_open_files};
 
 use super::limits::default_connections;
 

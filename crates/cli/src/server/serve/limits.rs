@@ -4,9 +4,9 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::Args;
-use raftmap::memory;
-use raftmap::node::CompactionConfig;
 use raftmap_log::LogOptions;
+use raftmap_node::memory;
+use raftmap_node::node::CompactionConfig;
 
 use crate::client::connect::available_cores;
 

@@ -1,9 +1,9 @@
 //! `raftmap serve --members`: the flags with which a server creates its data directory.
 
 use clap::Args;
-use raftmap::startup::{Certificates, Startup, parse_id, parse_list};
-use raftmap::tls::identity::ClusterName;
 use raftmap_log::ServerAddresses;
+use raftmap_node::startup::{Certificates, Startup, parse_id, parse_list};
+use raftmap_node::tls::identity::ClusterName;
 use raftmap_raft::NodeId;
 
 #[derive(Args)]

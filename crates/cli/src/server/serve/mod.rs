@@ -23,7 +23,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use raftmap::startup::{Startup, check_address};
+use raftmap_node::startup::{Startup, check_address};
 
 pub(crate) use self::files::default_connections_max;
 use self::members::MemberArgs;

@@ -7,12 +7,12 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::join_all;
 use metrics_exporter_prometheus::PrometheusHandle;
-use raftmap::front::{Admission, ClientPort, ClientPortConfig, ConnectionAcceptor, Security};
-use raftmap::node::{EtcdListen, Node, NodeConfig, NodeOptions, NodeStop, StartFailure, StopCause};
-use raftmap::observe::http::{Observation, Probes, upkeep};
-use raftmap::observe::metrics;
-use raftmap::startup::read_identity;
 use raftmap_etcd::EtcdPort;
+use raftmap_node::front::{Admission, ClientPort, ClientPortConfig, ConnectionAcceptor, Security};
+use raftmap_node::node::{EtcdListen, Node, NodeConfig, NodeOptions, NodeStop, StartFailure, StopCause};
+use raftmap_node::observe::http::{Observation, Probes, upkeep};
+use raftmap_node::observe::metrics;
+use raftmap_node::startup::read_identity;
 use raftmap_redis::{RedisPassword, RedisPort, RedisPortOptions};
 use tokio::net::TcpListener;
 
@@ -135,7 +135,7 @@ impl Kind for Serve {
         let startup = self.startup();
         let (reason, is_rejected) = tokio::select! {
             NodeStop { cause, error, .. } = node.stopped() => (error, matches!(cause, StopCause::Removed | StopCause::Refused)),
-            reason = startup.is_late(node) => (raftmap::node::NodeError::Expelled(reason), true),
+            reason = startup.is_late(node) => (raftmap_node::node::NodeError::Expelled(reason), true),
         };
         let failure = Failure::ServerStopped { id: node.identity().node().0, reason };
         if is_rejected { Exit::Gracefully(Err(failure)) } else { Exit::AtOnce(failure) }

@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 
-use raftmap::backup::{OutFile, OutFileError};
+use raftmap_node::backup::{OutFile, OutFileError};
 use serde::Serialize;
 use tokio::sync::oneshot;
 

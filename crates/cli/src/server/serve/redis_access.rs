@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raftmap::renewed;
+use raftmap_node::renewed;
 use raftmap_redis::RedisPassword;
 
 use crate::exit::Failure;
@@ -112,8 +112,9 @@ mod tests {
         for (start, end) in [("", ""), ("", "\n"), ("", "\r"), ("", "\n\n"), ("\u{feff}", "\r\n")] {
             let text = format!("{start}{password}{end}");
             assert_eq!(parse(&text).unwrap(), password);
-            let little: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
-            let big: Vec<u8> = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
+            let marked = format!("\u{feff}{password}{end}");
+            let little: Vec<u8> = marked.encode_utf16().flat_map(u16::to_le_bytes).collect();
+            let big: Vec<u8> = marked.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for bytes in [text.into_bytes(), little, big] {
                 assert_eq!(saved(&bytes).unwrap(), password, "{bytes:?}");
             }
@@ -128,6 +129,7 @@ mod tests {
             (b"\xef\xbb\xbf \r\n", "is empty"),
             (b"# Redis\nsecret\n", "several lines"),
             (b"secret\xe9", "save the file as UTF-8"),
+            (b"s\0e\0c\0r\0e\0t\0", "save the file as UTF-8"),
             (long.as_bytes(), "longer than"),
         ] {
             let error = saved(bytes).unwrap_err();

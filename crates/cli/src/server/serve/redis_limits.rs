@@ -3,7 +3,7 @@
 use std::io;
 
 use clap::Args;
-use raftmap::front::ClientPortConfig;
+use raftmap_node::front::ClientPortConfig;
 use raftmap_redis::RedisPortOptions;
 
 use crate::exit::Failure;

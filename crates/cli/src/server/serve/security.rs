@@ -5,14 +5,14 @@ use std::path::PathBuf;
 use std::{fs, io};
 
 use clap::{Args, ValueEnum};
-use raftmap::front::{Admission, Security};
-use raftmap::node::StartFailure;
-use raftmap::startup::Certificates;
-use raftmap::tls::config::{ClientAuth, Credentials, TlsError, TlsFiles};
-use raftmap::tls::identity::ClusterName;
-use raftmap::tls::renewal::ServerTls;
-use raftmap::users::{Remarks, Users, UsersError};
 use raftmap_log::Identity;
+use raftmap_node::front::{Admission, Security};
+use raftmap_node::node::StartFailure;
+use raftmap_node::startup::Certificates;
+use raftmap_node::tls::config::{ClientAuth, Credentials, TlsError, TlsFiles};
+use raftmap_node::tls::identity::ClusterName;
+use raftmap_node::tls::renewal::ServerTls;
+use raftmap_node::users::{Remarks, Users, UsersError};
 use tokio::net::TcpListener;
 
 use crate::exit::Failure;

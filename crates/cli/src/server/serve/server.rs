@@ -1,10 +1,10 @@
 //! Assembles a server, runs it, and shuts it down.
 
-use raftmap::front::ClientPortConfig;
-use raftmap::node::StartFailure;
-use raftmap::observe::logs::{self, LogFormat};
-use raftmap::startup::read_identity;
-use raftmap::{Node, NodeConfig, NodeOptions};
+use raftmap_node::front::ClientPortConfig;
+use raftmap_node::node::StartFailure;
+use raftmap_node::observe::logs::{self, LogFormat};
+use raftmap_node::startup::read_identity;
+use raftmap_node::{Node, NodeConfig, NodeOptions};
 
 use super::files;
 use super::ready_file::{self, Addresses};
@@ -87,7 +87,7 @@ async fn serve<K: Kind>(kind: &K, settings: &ServerSettings) -> Result<(), Failu
     let mut stop = tokio::spawn(Stop::listen(settings.stop_with_stdin)?.wait(timeout));
     ready_file::remove(settings.ready_file.as_deref())?;
     let connections_max = files::connections_max(settings.limits.connections_wanted(), kind.port_count());
-    raftmap::front::guard_memory()
+    raftmap_node::front::guard_memory()
         .map_err(|error| Failure::Failed(format!("cannot start a thread: {error}")))?;
     // A member that joins a cluster can wait here for the others.
     let (prepared, addresses) = tokio::select! {

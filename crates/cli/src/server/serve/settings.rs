@@ -6,11 +6,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use raftmap::front::ClientPortConfig;
-use raftmap::node::BackupSchedule;
-use raftmap::observe::audit::Audit;
-use raftmap::observe::logs;
-use raftmap::{NodeConfig, NodeOptions};
+use raftmap_node::front::ClientPortConfig;
+use raftmap_node::node::BackupSchedule;
+use raftmap_node::observe::audit::Audit;
+use raftmap_node::observe::logs;
+use raftmap_node::{NodeConfig, NodeOptions};
 
 use super::limits::{LimitArgs, TimingArgs};
 use super::traces::TraceArgs;
@@ -121,7 +121,7 @@ impl ServerSettings {
         config.limits.operations_max = limits.operations_max;
         config.requests_max = limits.requests_max;
         config.cores = limits.cores();
-        let cache_bytes = config.engine.cache_bytes.max(raftmap::memory::spare_bytes() as u64 / 8);
+        let cache_bytes = config.engine.cache_bytes.max(raftmap_node::memory::spare_bytes() as u64 / 8);
         config.engine.cache_bytes = limits.cache_mib.map_or(cache_bytes, |mib| mib << 20);
         if let Some(mib) = limits.watch_mib {
             config.watch_bytes = usize::try_from(mib << 20).unwrap_or(usize::MAX);
@@ -197,7 +197,7 @@ mod tests {
         let settings = ServerSettings::from_arg_matches(&matches).unwrap();
         let served = (settings.node_config(), settings.node_options());
         let mut embedded = (NodeConfig::new("", served.0.peer_listen, None), NodeOptions::default());
-        let spare_bytes = raftmap::memory::spare_bytes() as u64;
+        let spare_bytes = raftmap_node::memory::spare_bytes() as u64;
         embedded.0.engine.cache_bytes = embedded.0.engine.cache_bytes.max(spare_bytes / 8);
         assert_eq!(format!("{served:?}"), format!("{embedded:?}"));
     }

@@ -1,8 +1,8 @@
 //! The export of request traces.
 
 use clap::Args;
-use raftmap::observe::traces::{Collector, Exporter, Tracer};
 use raftmap_log::Identity;
+use raftmap_node::observe::traces::{Collector, Exporter, Tracer};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 

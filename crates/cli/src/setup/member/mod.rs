@@ -7,11 +7,11 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use data_encoding::HEXLOWER;
-use raftmap::startup::{parse_id, parse_member};
-use raftmap::survey;
 use raftmap_client::cluster::{self, Members, Role};
 use raftmap_client::{Client, Error};
 use raftmap_log::ServerAddresses;
+use raftmap_node::startup::{parse_id, parse_member};
+use raftmap_node::survey;
 use raftmap_raft::NodeId;
 use serde_json::{Value, json};
 

@@ -1,11 +1,11 @@
 //! Chooses the ID of a server that replaces another one, and creates its certificate.
 
-use raftmap::startup::{ask_unless_stopped, parse_addresses, parse_member};
-use raftmap::tls::certs::{Authority, LIFETIME};
-use raftmap::tls::identity::Role as Holder;
 use raftmap_client::cluster::{Member, Members, Role};
 use raftmap_client::{Cause, Client, Code};
 use raftmap_log::ServerAddresses;
+use raftmap_node::startup::{ask_unless_stopped, parse_addresses, parse_member};
+use raftmap_node::tls::certs::{Authority, LIFETIME};
+use raftmap_node::tls::identity::Role as Holder;
 use raftmap_raft::NodeId;
 
 use super::list::{self, find};
@@ -79,11 +79,9 @@ pub(super) async fn add(
     Ok(Some(successor))
 }
 
-/// Whether a new member was refused because its ID is that of a removed one. Servers up to version 0.4.0 name no field,
-/// and their text cannot change any more.
+/// Whether a new member was refused because its ID is that of a removed one.
 fn is_removed_id(cause: &Cause) -> bool {
-    let is_of_release = cause.field.is_empty() && cause.reason.contains("was removed");
-    cause.code == Some(Code::INVALID) && (cause.field == "member.id" || is_of_release)
+    cause.code == Some(Code::INVALID) && cause.field == "member.id"
 }
 
 /// Whether the leader confirms that a server is no member. Another server's list may be outdated.

@@ -14,17 +14,17 @@ const OF_CLIENTS: [&str; 6] = ["endpoints", "certs", "ca", "cert", "key", "insec
 /// Messages with these flags either arise only under `raftmap serve`, or say what applies in place of etcd.
 const ONLY_SERVE: [(&str, &str); 13] = [
     ("log/src/error.rs", "members"),
-    ("raftmap/src/node/config.rs", "certs"),
-    ("raftmap/src/node/config.rs", "data"),
-    ("raftmap/src/node/copies.rs", "members"),
-    ("raftmap/src/api/mod.rs", "etcd-listen"),
-    ("raftmap/src/startup/certificates.rs", "certs"),
-    ("raftmap/src/startup/certificates.rs", "ca"),
-    ("raftmap/src/startup/certificates.rs", "cert"),
-    ("raftmap/src/startup/certificates.rs", "key"),
-    ("raftmap/src/startup/directory.rs", "cluster"),
-    ("raftmap/src/peers/security.rs", "insecure"),
-    ("raftmap/src/peers/socket.rs", "insecure"),
+    ("node/src/node/config.rs", "certs"),
+    ("node/src/node/config.rs", "data"),
+    ("node/src/node/copies.rs", "members"),
+    ("node/src/api/mod.rs", "etcd-listen"),
+    ("node/src/startup/certificates.rs", "certs"),
+    ("node/src/startup/certificates.rs", "ca"),
+    ("node/src/startup/certificates.rs", "cert"),
+    ("node/src/startup/certificates.rs", "key"),
+    ("node/src/startup/directory.rs", "cluster"),
+    ("node/src/peers/security.rs", "insecure"),
+    ("node/src/peers/socket.rs", "insecure"),
     ("etcd/src/auth/calls.rs", "users"),
 ];
 

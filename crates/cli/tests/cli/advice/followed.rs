@@ -184,7 +184,7 @@ fn a_backup_gets_more_time(kind: Kind) {
     let [mut server] = Server::cluster(kind, "");
     server.follow(
         "--backup-minutes-max=120",
-        include_str!("../../../../raftmap/src/front/own_api/streams/backup.rs"),
+        include_str!("../../../../node/src/front/own_api/streams/backup.rs"),
     );
     server.run("put key value").text();
     server.run("backup --out=backup").text();

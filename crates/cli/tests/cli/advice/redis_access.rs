@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use raftmap::local_cluster::free_loopback_addresses;
+use raftmap_node::free_loopback_addresses;
 
 use super::server::{Kind, Server};
 use crate::support::{raftmap, redis_set, run, wait_until};

@@ -7,7 +7,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
-use raftmap::local_cluster::free_loopback_addresses;
+use raftmap_node::free_loopback_addresses;
 use tempfile::TempDir;
 
 use crate::etcd_client::EtcdClient;

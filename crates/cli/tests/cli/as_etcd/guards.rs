@@ -7,8 +7,8 @@ use std::path::Path;
 
 use aws_lc_rs::signature::Ed25519KeyPair;
 use data_encoding::{BASE64, BASE64URL_NOPAD};
-use raftmap::front::ClientPortConfig;
-use raftmap::local_cluster::free_loopback_addresses;
+use raftmap_node::free_loopback_addresses;
+use raftmap_node::front::ClientPortConfig;
 use rcgen::KeyPair;
 use serde_json::{Value, json};
 

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use std::sync::Arc;
 
 use data_encoding::BASE64;
-use raftmap::local_cluster::free_loopback_addresses;
+use raftmap_node::free_loopback_addresses;
 use rustix::process::Signal;
 use rustls::ClientConfig;
 use serde_json::{Value, json};

@@ -67,6 +67,42 @@ fn a_forced_cluster_has_all_keys_grows_again_and_rejects_the_old_members() {
 }
 
 #[test]
+fn a_lone_founder_that_has_lost_its_disk_does_not_serve_and_its_advice_leads_back() {
+    let folder = tempfile::tempdir().unwrap();
+    let [mut founder] = cluster(folder.path(), "http");
+    let [mut second, mut third] = ["m1", "m2"].map(|name| Member::new(folder.path(), name, "http"));
+    let add = |at: &Member, new: &Member| {
+        at.call_when_healthy("cluster/member/add", &json!({ "peerURLs": [new.peer_url()] }))
+    };
+    founder.start();
+    founder.put("order", "paid");
+    add(&founder, &second);
+    second.spawn_to_join(&[&founder]);
+    second.wait_for_log(READY);
+    add(&founder, &third);
+    third.spawn_to_join(&[&founder, &second]);
+    third.wait_for_log(READY);
+    let id = founder.id();
+
+    founder.stop();
+    fs::remove_dir_all(founder.data_dir()).unwrap();
+    founder.spawn();
+    assert_eq!(founder.exit_code(), Some(1));
+    let log = founder.log();
+    assert!(
+        log.contains("run `etcdctl member remove` and `etcdctl member add`") && !log.contains(READY),
+        "{log}"
+    );
+
+    second.call_when_healthy("cluster/member/remove", &json!({ "ID": id }));
+    add(&second, &founder);
+    fs::remove_dir_all(founder.data_dir()).unwrap();
+    founder.spawn_to_join(&[&second, &third]);
+    founder.wait_for_log(READY);
+    assert!(founder.has("order"));
+}
+
+#[test]
 fn the_restore_that_recover_prints_has_the_keys_and_no_other_is_taken_for_an_empty_directory() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = cluster(folder.path(), "http");

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use raftmap::local_cluster::free_loopback_addresses;
+use raftmap_node::free_loopback_addresses;
 use rustix::process::Signal;
 
 use super::member::{Member, READY, cluster, initial_cluster, start_all};
@@ -162,7 +162,7 @@ fn the_printed_commands_empty_and_compact_the_map_of_an_etcd_port() {
     assert_eq!(target.all().kvs, source.all().kvs);
 
     // This message takes a full disk, which has its own test.
-    let compact = advice(include_str!("../../../../raftmap/src/node/versioned/space.rs"), "etcdctl compact");
+    let compact = advice(include_str!("../../../../node/src/node/versioned/space.rs"), "etcdctl compact");
     let revision = target.put("key", "later", 0);
     etcdctl(&format!("{compact} {revision}")).text();
     assert!(etcdctl(&format!("etcdctl get key --rev {}", revision - 1)).err.contains("has been compacted"));

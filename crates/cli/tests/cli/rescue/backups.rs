@@ -136,11 +136,8 @@ fn the_list_of_a_folder_and_the_preview_name_the_cluster_of_each_backup() {
         .text();
     other.run("put a 2").text();
     other.run(&format!("backup --as operator --out {}", shop.path("all/foreign").display())).text();
-    fs::copy(
-        concat!(env!("CARGO_MANIFEST_DIR"), "/../raftmap/tests/backup/version-1.backup"),
-        shop.path("old"),
-    )
-    .unwrap();
+    fs::copy(concat!(env!("CARGO_MANIFEST_DIR"), "/../node/tests/backup/version-1.backup"), shop.path("old"))
+        .unwrap();
     for (file, cluster, is_other) in
         [("all/own", "shop (", false), ("all/foreign", "local (", true), ("old", "", true)]
     {

@@ -67,13 +67,11 @@ fn the_commands_for_bad_disks_and_those_in_the_console_work() {
     let mut shop = Shop::start(1);
     let status = advice(include_str!("../../../../replica/src/failure.rs"), "raftmap status");
     assert!(shop.run(&status).text().contains("leader"));
-    let add = advice(
-        include_str!("../../../../raftmap/src/front/own_api/console/page/cluster.js"),
-        "raftmap member",
-    );
+    let add =
+        advice(include_str!("../../../../node/src/front/own_api/console/page/cluster.js"), "raftmap member");
     shop.run(&format!("{add} 2={} --no-wait", new_addresses().join(","))).text();
     shop.kill(1);
-    let check = advice(include_str!("../../../../raftmap/src/runtime/failstop.rs"), "raftmap check");
+    let check = advice(include_str!("../../../../node/src/runtime/failstop.rs"), "raftmap check");
     shop.run(&format!("{check} data-1")).text();
 }
 

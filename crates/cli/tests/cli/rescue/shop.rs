@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
-use raftmap::local_cluster::free_loopback_addresses;
+use raftmap_node::free_loopback_addresses;
 use tempfile::TempDir;
 
 use crate::process::Process;

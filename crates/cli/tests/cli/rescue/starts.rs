@@ -3,8 +3,8 @@
 use std::fs;
 use std::time::Duration;
 
-use raftmap::tls::certs::Authority;
-use raftmap::tls::identity::Role;
+use raftmap_node::tls::certs::Authority;
+use raftmap_node::tls::identity::Role;
 use raftmap_raft::NodeId;
 
 use super::shop::{Shop, advice, killed_at, new_addresses};

@@ -2,13 +2,13 @@
 
 use std::fs;
 
-use raftmap::users::Token;
 use raftmap_etcd_stubs::etcdserverpb::request_op::Request;
 use raftmap_etcd_stubs::etcdserverpb::{
     AuthClient, AuthenticateRequest, CompactionRequest, Compare, DeleteRangeRequest, LeaseRevokeRequest,
     LeaseTimeToLiveRequest, PutRequest, RequestOp, TxnRequest,
 };
 use raftmap_etcd_stubs::v3lockpb::LockRequest;
+use raftmap_node::users::Token;
 
 use super::client::{bytes, end_of, error_of, one_server, prefix, put, stream, txn, watch_prefix};
 use crate::support::until;

@@ -3,13 +3,13 @@
 use std::fs;
 
 use futures::future::join_all;
-use raftmap::users::Token;
 use raftmap_etcd_stubs::etcdserverpb::request_op::Request;
 use raftmap_etcd_stubs::etcdserverpb::response_op::Response;
 use raftmap_etcd_stubs::etcdserverpb::{
     DeleteRangeRequest, LeaseRevokeRequest, MaintenanceClient, PutRequest, RangeRequest, SnapshotRequest,
 };
 use raftmap_etcd_stubs::mvccpb::KeyValue;
+use raftmap_node::users::Token;
 use raftmap_raft::NodeId;
 
 use super::client::{Etcd, Watches, bytes, end_of, one_server, prefix, put, watch_prefix};

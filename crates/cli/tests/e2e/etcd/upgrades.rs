@@ -1,4 +1,4 @@
-//! An upgrade from a release with an etcd port, under writes. `.ci/upgrade` provides the released program.
+//! An upgrade from a release with an etcd port, under writes. `.ci/run upgrades` provides the released program.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -39,7 +39,7 @@ async fn list(etcd: &Etcd, revision: i64) -> Result<(i64, Vec<(i64, String)>), c
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs a released program: .ci/upgrade"]
+#[ignore = "needs a released program: .ci/run upgrades"]
 async fn all_revisions_survive_a_crash_of_all_servers_during_the_raise() {
     let mut world = World::create_for_failover(3, |plan| {
         plan.program = old_binary();

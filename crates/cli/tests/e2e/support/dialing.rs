@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use connectrpc::Protocol;
 use connectrpc::client::{ClientConfig, Http2Connection, SharedHttp2Connection};
-use raftmap::local_cluster::CLIENT;
-use raftmap::tls::config::{Credentials, TlsFiles};
+use raftmap_local_cluster::CLIENT;
+use raftmap_node::tls::config::{Credentials, TlsFiles};
 use raftmap_raft::NodeId;
 
 use super::World;

@@ -3,7 +3,7 @@
 pub(crate) mod dialing;
 pub(crate) mod load;
 pub(crate) mod segments;
-#[path = "../../../../raftmap/tests/embedded/wait.rs"]
+#[path = "../../../../node/tests/embedded/wait.rs"]
 mod wait;
 pub(crate) mod world;
 

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::thread::panicking;
 
-use raftmap::local_cluster::{CLIENT, LocalCluster, LocalPlan, Network};
 use raftmap_client::{Client, MemberStatus};
+use raftmap_local_cluster::{CLIENT, LocalCluster, LocalPlan, Network};
 use raftmap_raft::NodeId;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -262,6 +262,6 @@ impl World {
         let data = self.data_dir(id);
         fs::remove_dir_all(&data).unwrap();
         let plan = self.plan();
-        raftmap::node::init(&data, &plan.cluster, id, plan.founding_members()).unwrap();
+        raftmap_node::node::init(&data, &plan.cluster, id, plan.founding_members()).unwrap();
     }
 }

@@ -9,7 +9,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 
 use bytes::Bytes;
-use raftmap_state::redis::kind::{Forms, HEADER_BYTES, Layout, Type, parse_header};
+use raftmap_state::redis::kind::{HEADER_BYTES, Layout, Type, parse_header};
 
 use self::runs::{Items, Runs};
 use super::rows::{Encoded, Rows, Stored};
@@ -134,10 +134,10 @@ impl List {
     }
 
     /// Removes the items in these ranges of indexes, which ascend and do not overlap.
-    pub(crate) fn remove(&mut self, removed: &[Range<usize>], forms: Forms) {
+    pub(crate) fn remove(&mut self, removed: &[Range<usize>]) {
         match &mut self.form {
             Form::Small(items) => removed.iter().rev().for_each(|indexes| drop(items.drain(indexes.clone()))),
-            Form::Large(runs) => runs.remove(removed, forms),
+            Form::Large(runs) => runs.remove(removed),
         }
         self.is_changed = true;
     }

@@ -1,14 +1,19 @@
 //! A list with a row for each item.
 //!
-//! A row is named by a position. The value of the key lists *runs* of consecutive positions, in the order of the items.
-//! A queue has one run, so its pushes and pops are point operations. A change in the middle splits a run, and moves no
-//! row. When there are many runs, short ones are joined. A removal with many gaps leaves [holes] instead.
+//! **Invariant:** a row is named by a position, and the value of the key lists *runs* of consecutive positions in the order
+//! of the items. So a change in the middle splits a run, and moves no row.
+//!
+//! For example, the items `a b c d e` have the positions 100 to 104, which is one run. Removing `c` deletes row 102, and
+//! leaves the runs 100 to 101 and 103 to 104. A queue always has one run, so its pushes and pops are point operations.
+//!
+//! Above 128 runs, short ones are joined. A removal with more than 128 gaps leaves [holes] in its runs instead of splitting
+//! them.
 
 use std::ops::Range;
 
 use bytes::{Buf, Bytes};
 use raftmap_state::redis::header::{ListHeader, Run, encode_list, len_of};
-use raftmap_state::redis::kind::{DUE_NOW, Forms};
+use raftmap_state::redis::kind::DUE_NOW;
 
 use super::holes::{self, BLOCK_LEN, Positions};
 use crate::collection::rows::{Encoded, REMOVED_MAX, Rows, STEP_ROWS};
@@ -225,15 +230,13 @@ impl Runs {
         }
     }
 
-    pub(super) fn remove(&mut self, removed: &[Range<usize>], forms: Forms) {
+    pub(super) fn remove(&mut self, removed: &[Range<usize>]) {
         let rows_max = match removed.iter().map(Range::len).sum::<usize>() {
             ..=REMOVED_MAX => REMOVED_MAX,
             // A range of garbage takes about as much space as the removal of two rows.
-            _ if forms == Forms::All => 2,
-            // The value of the key is limited to 1 MiB then.
-            _ => SHORT_LEN,
+            _ => 2,
         };
-        let leaves_holes = forms == Forms::All && removed.len() > RUNS_MAX;
+        let leaves_holes = removed.len() > RUNS_MAX;
         let starts = [0].into_iter().chain(removed.iter().map(|indexes| indexes.end));
         let ends = removed.iter().map(|indexes| indexes.start).chain([usize::MAX]);
         let mut kept = starts.zip(ends).filter(|(start, end)| start < end).peekable();

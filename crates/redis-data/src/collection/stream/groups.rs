@@ -5,7 +5,6 @@ use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes};
 use raftmap_state::redis::header::DeletedConsumer;
-use raftmap_state::redis::kind::Forms;
 use raftmap_state::redis::row::{GROUPS, OF_GROUPS};
 
 use super::id::StreamId;
@@ -195,7 +194,7 @@ impl Stream {
     }
 
     /// Deletes a consumer with its pending entries.
-    pub(crate) fn delete_consumer(&mut self, group: &mut Group, consumer: &Consumer, forms: Forms) {
+    pub(crate) fn delete_consumer(&mut self, group: &mut Group, consumer: &Consumer) {
         let name = &consumer.name;
         self.remove(group.row(CONSUMERS, &[name]));
         group.consumers = group.consumers.saturating_sub(1);
@@ -203,9 +202,6 @@ impl Stream {
         self.deleted.retain(|earlier| earlier.group != group.number || earlier.name != *name);
         let (mark, next) = (numbers(&[self.take_number()]).into(), group.pending_row(Some(name), 0));
         self.sweep_consumer(DeletedConsumer { group: group.number, name: name.clone(), mark, next });
-        while forms < Forms::All && !self.deleted.is_empty() {
-            self.sweep();
-        }
     }
 
     /// Removes the rows of some pending entries, and notes the consumer if it has more.

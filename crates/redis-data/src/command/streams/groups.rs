@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::ids;
-use crate::collection::{Group, Pending, STREAM_NAME_BYTES_MAX, Stream, StreamId, Type};
+use crate::collection::{Group, Pending, STREAM_NAME_BYTES_MAX, Stream, StreamId};
 use crate::command::collections::collect_replies;
 use crate::command::definition::Outcome;
 use crate::command::help::help;
@@ -173,9 +173,8 @@ fn delete_consumer(
 ) -> Outcome {
     let found = change_group(draft, key, name, |stream, group| Ok(stream.consumer(group, consumer)))?;
     let Some(found) = found else { return Ok(Reply::Integer(0)) };
-    let forms = draft.forms(Type::Stream);
     change_group(draft, key, name, |stream, group| {
-        stream.delete_consumer(group, &found, forms);
+        stream.delete_consumer(group, &found);
         Ok(())
     })?;
     draft.notify(Class::Stream, event, key);

@@ -1,6 +1,6 @@
 //! What a small change reads and logs, at the sizes around each threshold of a collection, and after removals.
 
-use raftmap_state::{Engine, LEVEL_OF_SPLICES, StageId, Staging};
+use raftmap_state::{Engine, StageId, Staging};
 
 use super::*;
 
@@ -14,8 +14,8 @@ fn name(nth: usize) -> String {
 
 impl Database {
     /// A hash, a set, a sorted set and a list, which had `removed` further elements.
-    fn with_collections(level: u8, len: usize, removed: usize) -> Self {
-        let mut database = Self::at_level(level);
+    fn with_collections(len: usize, removed: usize) -> Self {
+        let mut database = Self::new();
         let all = |each: fn(usize) -> String| words(len + removed, each);
         database.run_all(&[
             format!("HSET hash {}", all(|nth| format!("{} 9", name(nth)))),
@@ -71,7 +71,7 @@ fn small_changes(len: usize) -> Vec<String> {
 fn a_small_change_reads_few_rows_and_logs_few_bytes_at_every_size() {
     let sizes = [3, 5, 6, 7, 12, 13, 60, 120, 127, 128, 129, 140, 3000].map(|len| (len, 0));
     for (len, removed) in sizes.into_iter().chain([(20, 100), (20, 3000)]) {
-        let mut database = Database::with_collections(LEVEL, len, removed);
+        let mut database = Database::with_collections(len, removed);
         for lines in small_changes(len) {
             let (rows, bytes) = database.cost(&lines);
             let cost =
@@ -82,15 +82,17 @@ fn a_small_change_reads_few_rows_and_logs_few_bytes_at_every_size() {
 }
 
 #[test]
-fn splices_need_their_level_and_store_the_same_as_whole_values() {
-    let [mut whole, mut spliced] =
-        [LEVEL_OF_SPLICES - 1, LEVEL_OF_SPLICES].map(|level| Database::with_collections(level, 120, 0));
+fn splices_store_the_same_as_whole_values() {
+    let [mut whole, mut spliced] = [(); 2].map(|()| Database::with_collections(120, 0));
     for database in [&mut whole, &mut spliced] {
         database.run_all(&["PEXPIRE hash 5000", "SETRANGE text 9000 x"]);
     }
     let others = ["APPEND text y", "SETBIT text 70 1, PEXPIRE text 700", "LPOP list, PEXPIREAT list 2000000"];
     for lines in small_changes(120).iter().map(String::as_str).filter(|it| *it != "SPOP set").chain(others) {
-        let (logged, saved) = (whole.cost(lines).1, spliced.cost(lines).1);
+        // An unpacked transaction has the whole values.
+        let txn = whole.transaction(&Vec::from_iter(lines.split(", "))).unwrap();
+        let (logged, saved) = (WriteRequest::Txn(txn.clone()).size_bytes(), spliced.cost(lines).1);
+        assert!(whole.commit(txn));
         assert!(logged > 4000 && saved <= LOGGED_BYTES_MAX, "{lines}: {logged} and {saved} bytes");
         for key in ["hash", "set", "sorted", "list", "text"] {
             let state = |database: &mut Database| {

@@ -39,10 +39,6 @@ impl Counting {
 }
 
 impl Source for Counting {
-    fn level(&self) -> u8 {
-        self.source.level()
-    }
-
     fn revision(&self) -> LogIndex {
         self.source.revision()
     }

@@ -227,7 +227,7 @@ fn a_bad_payload_gets_a_clear_error_and_changes_nothing() {
     // A stream without entries, up to its groups; and a group, up to its consumers.
     let (stream, group) = (&b"\x0f\0\0\x01\x01"[..], &[b"\x01g\0\0\x01", id, time, b"\x01"].concat()[..]);
     let consumer = |name: &[u8]| [b"\x01", name, time, b"\x01", id].concat();
-    let header = encode_collection(Kind::Set, [("m".into(), Bytes::new())]).0;
+    let header = Value::Set(vec!["m".into()]).encode().unwrap().0;
     for (parts, reason) in [
         (&[&b"\0\x01ab"[..]][..], "bytes follow the value"),
         (&[b"\x63"], "values of type 99 are not supported"),
@@ -288,18 +288,6 @@ fn the_limits_count_the_elements_of_a_payload_and_fail_a_script_as_a_whole() {
         let reply = text(&run_with(&mut draft, "RESTORE k 0 ?", &payload));
         assert!(reply.contains(limit.unwrap_or("OK")), "{limit:?}: {reply}");
         assert_eq!(matches!(draft.check(), Err(Invalid::Refused(_))), limit.is_some(), "{reply}");
-    }
-}
-
-#[test]
-fn restore_creates_only_the_types_that_all_servers_know() {
-    let mut new = Database::new();
-    new.run_all(&["RPUSH list a", "XADD stream 1 f v", "HSETEX expiring EX 9 FIELDS 1 f v", "HSET hash f v"]);
-    new.run("SADD set m");
-    let mut old = Database::at_level(LEVEL_OF_ELEMENTS - 1);
-    assert_eq!(old.restore("RESTORE k 0 ?", &new.dump("hash")), "OK");
-    for key in ["list", "stream", "expiring", "set"] {
-        assert!(old.restore("RESTORE k 0 ? REPLACE", &new.dump(key)).contains("upgraded"), "{key}");
     }
 }
 

@@ -1,9 +1,9 @@
 //! What large members and fields cost.
 
-use raftmap_state::{ElementsEntry, LEVEL_OF_LARGE_WRITES};
+use raftmap_state::ElementsEntry;
+use raftmap_state::redis::kind::is_unlimited;
 
 use super::*;
-use crate::dump::{Value, needs_large_writes};
 use crate::limits::Limits;
 
 /// In bytes.
@@ -42,7 +42,7 @@ impl Database {
     }
 
     pub(super) fn has_new_form(&self, key: &'static str) -> bool {
-        self.stored(&key.into()).is_some_and(|value| needs_large_writes(&value))
+        self.stored(&key.into()).is_some_and(|value| is_unlimited(&value))
     }
 }
 
@@ -152,28 +152,12 @@ fn a_changed_field_of_a_job_costs_that_field() {
 }
 
 #[test]
-fn new_forms_wait_for_the_upgrade() {
-    let (mut database, long) = (Database::at_level(LEVEL_OF_LARGE_WRITES - 1), "m".repeat(20_000));
-    database.run_all(&[format!("SADD s {long}"), format!("HSET h data {long:.5000}")]);
-    for line in [&format!("ZADD z 1 a 1 {long}"), &format!("ZINCRBY z 1 {long}"), "ZUNIONSTORE z 1 s"] {
-        assert!(
-            run_on(&mut database.draft(), line).contains("until all servers of the cluster are upgraded")
-        );
-    }
-    assert_eq!(database.rows("h"), 0);
-    database.apply(Body::RaiseLevel(LEVEL));
-    database.check("ZUNIONSTORE z 1 s -> 1");
-}
-
-#[test]
-fn an_import_builds_the_forms_of_its_cluster() {
+fn an_import_stores_long_members_and_fields_in_rows() {
     let mut database = Database::new();
     let set = Value::SortedSet([2, 0, 1].map(|nth| (job(20_000, nth), 1.0)).into());
     let hash = Value::Hash(vec![("data".into(), job(1000, 0), None)]);
-    assert!(set.clone().encode_at(LEVEL_OF_LARGE_WRITES - 1, usize::MAX).is_err());
-    assert_eq!(hash.clone().encode_at(LEVEL_OF_LARGE_WRITES - 1, usize::MAX).unwrap().1, None);
     for (key, value) in [("z", set), ("h", hash)] {
-        let (value, changes) = value.encode_at(LEVEL, usize::MAX).unwrap();
+        let (value, changes) = value.encode().unwrap();
         let entry = ElementsEntry { key: key.into(), value, changes: changes.unwrap() };
         database.commit(Txn { then: vec![Operation::Elements(entry)], ..Txn::default() });
     }

@@ -19,16 +19,16 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
-use raftmap_state::live::{Body, Command};
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::{
-    ElementsId, KeyHead, LEVEL, LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES, MapName, MemoryEngine, Operation,
-    PackedTxn, PutEntry, StateMachine, Txn, UnreadValue, Write, WriteId, WriteRequest,
+    Body, Command, ElementsId, KeyHead, LEVEL, MapName, MemoryEngine, Operation, PackedTxn, PutEntry,
+    StateMachine, Txn, UnreadValue, Write, WriteId, WriteRequest,
 };
 
 use super::find;
-use crate::collection::{Kind, encode_collection};
+use crate::codec::put_bytes;
 use crate::draft::{Caller, Draft};
+use crate::dump::Value;
 use crate::number::format_double;
 use crate::reply::Reply;
 use crate::source::{Pairs, Source, ViewSource};
@@ -68,14 +68,10 @@ fn words(count: usize, each: impl Fn(usize) -> String) -> String {
 }
 
 impl Database {
-    fn at_level(level: u8) -> Self {
-        let mut database = Self(StateMachine::open(MemoryEngine::new(), GroupId::DEFAULT).unwrap());
-        database.apply(Body::RaiseLevel(level));
-        database
-    }
-
     fn new() -> Self {
-        Self::at_level(LEVEL)
+        let mut database = Self(StateMachine::open(MemoryEngine::new(), GroupId::DEFAULT).unwrap());
+        database.apply(Body::RaiseLevel(LEVEL));
+        database
     }
 
     fn apply(&mut self, body: Body) -> raftmap_state::Answer {
@@ -87,16 +83,12 @@ impl Database {
     /// Returns whether the conditions held.
     fn commit(&mut self, txn: Txn) -> bool {
         let request = WriteRequest::Txn(txn);
-        assert!(request.level() <= self.0.level());
         let write = Write { map: MapName::default(), request, session: None, answer_bytes_max: u32::MAX };
         self.apply(Body::Write(write)).into_txn().succeeded
     }
 
-    /// Like [`Self::commit`], in the form that the port uses at this level.
+    /// Like [`Self::commit`], in the form that the port uses.
     fn commit_packed(&mut self, txn: PackedTxn) -> bool {
-        if self.0.level() < LEVEL_OF_LARGE_WRITES {
-            return self.commit(txn.unpack());
-        }
         self.apply(Body::Commit(Box::new(txn.into_commit(MapName::default()).unwrap()))).into_txn().succeeded
     }
 
@@ -180,7 +172,7 @@ fn commands_for_another_type_are_rejected() {
     );
     assert!(database.run("SET a \0raftmap").starts_with("OK"));
     let mut draft = database.draft();
-    let (forged, _) = encode_collection(Kind::Set, [("m".into(), Bytes::new())]);
+    let (forged, _) = Value::Set(vec!["m".into()]).encode().unwrap();
     assert!(find(&vec!["SET".into(); 3]).unwrap().run_on(&mut draft, &["a".into(), forged]).is_err());
 }
 
@@ -389,40 +381,25 @@ fn large_collections_are_renamed_copied_and_replaced_within_one_transaction() {
 }
 
 #[test]
-fn sets_are_created_only_when_all_servers_know_them() {
-    let mut database = Database::at_level(LEVEL_OF_ELEMENTS - 1);
-    let (set, _) = encode_collection(Kind::Set, [("m".into(), Bytes::new())]);
-    let put = Operation::Put(PutEntry { key: "put".into(), value: set, ttl_ms: None });
-    database.commit(Txn { then: vec![put], ..Txn::default() });
-    for line in
-        ["SADD s m", "ZADD s 1 m", "ZINCRBY s 1 m", "SMOVE put s m", "SUNIONSTORE s put", "COPY put s"]
-    {
-        assert!(database.run(line).contains("until all servers of the cluster are upgraded"), "{line}");
-    }
-    database
-        .check("EXISTS s -> 0 \n SCARD put -> 1 \n SREM s m -> 0 \n ZADD s XX 1 m -> 0 \n HSET h f 1 -> 1");
-    database.apply(Body::RaiseLevel(LEVEL));
-    database.check("SADD s m -> 1 \n ZADD z 1 m -> 1");
-}
-
-#[test]
 fn a_large_hash_of_an_earlier_version_is_read_and_gets_rows_when_it_changes() {
-    let mut database = Database::at_level(LEVEL_OF_ELEMENTS - 1);
-    database.run_all(&[
-        format!("HSET h {}", words(1000, |nth| format!("f{nth} {nth}"))),
-        "PEXPIRE h 7000".to_owned(),
-    ]);
+    let mut database = Database::new();
+    let put = |key: &'static str, value| Operation::Put(PutEntry { key: key.into(), value, ttl_ms: None });
+    // Earlier versions stored a hash of any size as one value.
+    let mut whole = b"\0raftmap hash 1\0".to_vec();
+    for nth in 0..1000 {
+        put_bytes(&mut whole, format!("f{nth}").as_bytes());
+        put_bytes(&mut whole, nth.to_string().as_bytes());
+    }
+    database.commit(Txn { then: vec![put("h", Bytes::from(whole))], ..Txn::default() });
+    database.check("PEXPIRE h 7000 -> 1 \n HGET h f7 -> 7 \n HLEN h -> 1000");
     let has_rows = |txn: Txn| txn.then.iter().any(|operation| matches!(operation, Operation::Elements(_)));
-    assert!(!has_rows(database.transaction(&["HSET h a 1"]).unwrap()));
-    database.apply(Body::RaiseLevel(LEVEL));
     assert_eq!(database.transaction(&["HGET h f7", "HDEL h none"]), None);
     assert!(has_rows(database.transaction(&["HSET h a 1"]).unwrap()));
     database.check("HINCRBY h f7 1 -> 8 \n HLEN h -> 1000 \n HGET h f999 -> 999 \n PTTL h -> 7000");
 
-    // The encoding of earlier versions.
     let value = Bytes::from_static(b"\0raftmap hash 1\0\x01\0\0\0f\x02\0\0\0xy");
-    let put = |key: &'static str, value| Operation::Put(PutEntry { key: key.into(), value, ttl_ms: None });
-    let (without_elements, _) = encode_collection(Kind::Hash, [("f".into(), vec![0; 1 << 20].into())]);
+    let (without_elements, _) =
+        Value::Hash(vec![("f".into(), vec![0; 1 << 20].into(), None)]).encode().unwrap();
     database.commit(Txn { then: vec![put("old", value), put("broken", without_elements)], ..Txn::default() });
     database
         .check("HGETALL old -> f xy \n HLEN broken -> ERR the key has the value of a large collection...");

@@ -1,11 +1,11 @@
-//! Compares random commands with simple models. Each run begins below the feature level of the newest forms, so that
-//! the forms of earlier versions are mixed in. Commits and the steps of removals come at random times.
+//! Compares random commands with simple models. A sorted set begins with long members in the form of earlier versions, so
+//! that both forms are mixed. Commits and the steps of removals come at random times.
 
 use fastrand::Rng;
-use raftmap_state::LEVEL_OF_LARGE_WRITES;
 
 use super::members::{call, job};
 use super::*;
+use crate::collection::STORES_OLD_MEMBERS;
 use crate::dump::is_complete;
 
 const KEY: &str = "k";
@@ -25,9 +25,10 @@ fn can_be_imported(source: &dyn Source) -> bool {
 
 fn compare<M: Model>(seed: u64, steps: usize) {
     println!("seed {seed}");
-    let (mut database, mut rng) = (Database::at_level(LEVEL_OF_LARGE_WRITES - 1), Rng::with_seed(seed));
+    let (mut database, mut rng) = (Database::new(), Rng::with_seed(seed));
     let (mut model, mut had_new_form) = (M::default(), false);
     for (is_upgraded, drafts) in [(false, steps / 10), (true, steps * 4 / 10)] {
+        STORES_OLD_MEMBERS.set(!is_upgraded);
         for _ in 0..drafts {
             database
                 .measure(|draft| (0..rng.usize(1..4)).for_each(|_| model.step(draft, &mut rng, is_upgraded)));
@@ -37,9 +38,8 @@ fn compare<M: Model>(seed: u64, steps: usize) {
                 database.measure(|draft| draft.tend(&KEY.into()));
             }
         }
-        assert_eq!(had_new_form, is_upgraded);
-        database.apply(Body::RaiseLevel(LEVEL));
     }
+    assert!(had_new_form);
     let (rows_max, _) = database.measure(|draft| model.finish(draft));
     database.tend(KEY, NOW_MS);
     assert!(database.rows(KEY) <= rows_max, "{} rows are left", database.rows(KEY));

@@ -1,7 +1,5 @@
 //! What a comparison with Redis cannot show of lists, streams and expiring fields: their cost, and the passing of time.
 
-use raftmap_state::LEVEL_OF_QUEUES;
-
 use super::*;
 use crate::limits::Limits;
 use crate::timers::key_timer;
@@ -110,22 +108,6 @@ fn an_expired_field_is_removed_by_its_first_reader_and_never_comes_back() {
     database.check("HMGET h a b -> nil 2 \n HLEN h -> 2 \n RENAME h other -> OK");
     assert_eq!(database.tend("other", NOW_MS + 900), 1);
     database.check("HGETALL other -> c 3");
-}
-
-#[test]
-fn lists_and_streams_are_created_only_when_all_servers_know_them() {
-    let mut database = Database::at_level(LEVEL_OF_QUEUES - 1);
-    database.check(
-        "RPUSH l a -> ERR ...
-         XADD s * f v -> ERR ...
-         XGROUP CREATE s g $ MKSTREAM -> ERR ...
-         HSET h f v -> 1
-         HEXPIRE h 5 FIELDS 1 f -> ERR ...
-         EXISTS l s -> 0",
-    );
-    database.run(&format!("ZADD z {}", words(3000, |nth| format!("{nth} {nth}"))));
-    database.check("ZREMRANGEBYRANK z 0 2000 -> 2001");
-    assert_eq!(database.timer_ms("z"), None);
 }
 
 #[test]

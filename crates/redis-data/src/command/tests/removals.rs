@@ -1,9 +1,8 @@
 //! No amount of stored data makes a removal fail: what it reads, writes and returns is bounded.
 
-use raftmap_state::LEVEL_OF_LARGE_WRITES;
-
 use super::members::{call, job};
 use super::*;
+use crate::collection::STORES_OLD_MEMBERS;
 use crate::limits::Limits;
 
 impl Database {
@@ -88,8 +87,11 @@ fn the_steps_after_a_large_removal_read_no_values() {
 #[test]
 fn long_members_of_an_earlier_version_are_removed_in_bounded_steps() {
     for line in ["ZREMRANGEBYRANK z 0 98", "ZPOPMAX z 99"] {
-        let mut database = Database::at_level(LEVEL_OF_LARGE_WRITES - 1);
+        let mut database = Database::new();
+        STORES_OLD_MEMBERS.set(true);
         database.fill("z", 100, 16_000);
+        STORES_OLD_MEMBERS.set(false);
+        assert!(!database.has_new_form("z"));
         assert!(database.call(line, &[]).1.written < 40_000, "{line}");
         assert!(database.tend("z", NOW_MS) >= 3 && database.rows("z") < 10, "{line}");
     }

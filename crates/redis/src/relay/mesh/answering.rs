@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use raftmap::node::NodeId;
+use raftmap_node::node::NodeId;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 

@@ -39,7 +39,7 @@ impl Mesh {
 
     async fn count_copies(&self, cluster: &Cluster, index: Option<LogIndex>) -> Option<(LogIndex, usize)> {
         let leader = cluster.leader()?;
-        if leader == cluster.own_id() || !cluster.shares_scripts_and_copies() {
+        if leader == cluster.own_id() {
             return cluster.count_copies(index).await;
         }
         let request = Request::CountCopies(index).encode();

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftmap::ReadAndWrite;
-use raftmap::node::{Node, NodeId};
-use raftmap::state::LEVEL_OF_LARGE_WRITES;
+use raftmap_node::ReadAndWrite;
+use raftmap_node::node::{Node, NodeId};
 use tokio::time::{sleep, timeout};
 use tokio_util::task::AbortOnDropHandle;
 use tracing::debug;
@@ -18,7 +17,7 @@ use crate::host::bridge;
 use crate::relay::transport::{self, Inbox, Outbox};
 use crate::server::Server;
 
-/// The interval of heartbeats, and of checks for new members and a higher feature level.
+/// The interval of heartbeats, and of checks for new members.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The pauses between attempts to connect. A server without a Redis port never accepts.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
@@ -29,16 +28,11 @@ pub(crate) async fn link_servers(mesh: Arc<Mesh>, this: Arc<Server>, node: Node)
     tokio::join!(follow_members(&mesh, &this, &node), join(&mesh, &node));
 }
 
-/// Earlier releases do not know the messages.
-fn servers_to_link(node: &Node) -> Vec<NodeId> {
-    if node.feature_level() >= LEVEL_OF_LARGE_WRITES { node.other_servers() } else { Vec::new() }
-}
-
 async fn follow_members(mesh: &Arc<Mesh>, this: &Arc<Server>, node: &Node) {
     let (mut ready, mut contacts) = (node.readiness(), mesh.contacts.subscribe());
     let mut tasks = BTreeMap::<NodeId, AbortOnDropHandle<()>>::new();
     loop {
-        let servers = servers_to_link(node);
+        let servers = node.other_servers();
         tasks.retain(|server, _| servers.contains(server));
         for server in servers {
             let start = || tokio::spawn(keep_link(Arc::clone(mesh), Arc::clone(this), node.clone(), server));
@@ -52,11 +46,11 @@ async fn follow_members(mesh: &Arc<Mesh>, this: &Arc<Server>, node: &Node) {
     }
 }
 
-/// Lets clients count once there are links in both directions. A server that opens its port later waits in turn.
+/// Lets clients count once there are links in both directions. A server that opens its port later waits likewise.
 async fn join(mesh: &Mesh, node: &Node) {
     let (mut ready, mut contacts) = (node.readiness(), mesh.contacts.subscribe());
     drop(ready.wait_for(|ready| *ready).await);
-    let servers = servers_to_link(node);
+    let servers = node.other_servers();
     let is_settled =
         |contact: &Contact| contact.is_reached.is_some_and(|is_reached| !is_reached || contact.has_reported);
     let settled =

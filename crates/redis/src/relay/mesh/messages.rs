@@ -1,10 +1,10 @@
-//! The messages between two Redis ports. They need feature level 15, those about scripts, copies and settings level 19.
+//! The messages between two Redis ports.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use raftmap::node::NodeId;
+use raftmap_node::node::NodeId;
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::codec::{
     put_all, put_bytes, put_len, take_all, take_bytes, take_each, take_len, take_u64,

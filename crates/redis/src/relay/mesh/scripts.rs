@@ -5,11 +5,9 @@
 //! its way, or may have been evicted only here.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use bytes::Bytes;
-use raftmap::node::NodeId;
-use tokio::time::sleep;
+use raftmap_node::node::NodeId;
 
 use super::messages::{Answer, Request};
 use super::outgoing::Answers;
@@ -19,13 +17,11 @@ use crate::server::scripts::{Known, ScriptBatch};
 
 /// How many scripts one request asks for.
 const HASHES_MAX: usize = 1024;
-/// How often a link checks whether an upgrade is finished.
-const LEVEL_INTERVAL: Duration = Duration::from_millis(100);
 
 impl Mesh {
     /// Sends scripts to the other servers. One that does not read misses them, and asks when it needs them.
-    pub(crate) fn share_scripts(&self, this: &Server, batch: ScriptBatch) -> Answers {
-        if !self.has_links() || !this.cluster.shares_scripts_and_copies() {
+    pub(crate) fn share_scripts(&self, batch: ScriptBatch) -> Answers {
+        if !self.has_links() {
             return Answers::default();
         }
         let is_flush = batch.scripts.is_empty();
@@ -37,7 +33,7 @@ impl Mesh {
     /// Gets the scripts with these hashes from the other servers, if they have them.
     pub(crate) async fn fetch_scripts(&self, this: &Server, hashes: BTreeSet<Bytes>) {
         for hashes in Vec::from_iter(hashes).chunks(HASHES_MAX) {
-            for answer in self.ask_about_scripts(this, &Request::FindScripts(hashes.to_vec())).await {
+            for answer in self.ask(&Request::FindScripts(hashes.to_vec())).collect().await {
                 if let Answer::Scripts(batch) = answer {
                     this.scripts.merge(batch);
                 }
@@ -47,21 +43,14 @@ impl Mesh {
 
     /// `SCRIPT FLUSH`. Its stamp must cover the scripts that have not reached this server yet, so it asks for theirs first.
     pub(crate) async fn flush_scripts(&self, this: &Server) {
-        let answers = self.ask_about_scripts(this, &Request::GetStamp).await;
+        let answers = self.ask(&Request::GetStamp).collect().await;
         let stamps = answers.iter().map(|answer| if let Answer::Stamp(stamp) = answer { *stamp } else { 0 });
         let stamp = stamps.fold(this.clock.now_ms(), u64::max);
-        self.share_scripts(this, this.scripts.flush(stamp)).wait().await;
-    }
-
-    async fn ask_about_scripts(&self, this: &Server, request: &Request) -> Vec<Answer> {
-        if this.cluster.shares_scripts_and_copies() { self.ask(request).collect().await } else { Vec::new() }
+        self.share_scripts(this.scripts.flush(stamp)).wait().await;
     }
 
     /// Sends all scripts over a new link, in parts between which other requests fit. Returns only if the link fails.
     pub(super) async fn send_all_scripts(&self, this: &Server, server: NodeId) -> Option<()> {
-        while !this.cluster.shares_scripts_and_copies() {
-            sleep(LEVEL_INTERVAL).await;
-        }
         let ScriptBatch { flushed, scripts } = this.scripts.all();
         let mut rest = scripts.into_iter();
         loop {

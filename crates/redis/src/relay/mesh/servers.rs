@@ -1,10 +1,21 @@
-//! The other servers with a Redis port, and requests to all of them.
+//! The links to the other servers with a Redis port, and requests to all of them.
+//!
+//! **Invariant:** the last count of a topic's subscribers that a server receives over a link is the current one. A
+//! request has the whole count, not a difference, and each count is read and queued under the lock of the links.
+//!
+//! For example, server 1 has two subscribers of `news`, and a third client subscribes:
+//!
+//! 1. Server 1 sends the count 3 to servers 2 and 3, and confirms the subscription when both have answered. So a later
+//!    `PUBLISH news` at server 2 counts all three.
+//! 2. If server 3 does not answer within 1 s, it is *late*, and the client gets its confirmation anyway.
+//! 3. Server 3 still receives each new count, but no client waits for it, and `CLIENT LIST` leaves it out. That ends when
+//!    it answers a request within 500 ms.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use raftmap::node::NodeId;
+use raftmap_node::node::NodeId;
 use raftmap_raft::LogIndex;
 use tokio::sync::watch;
 use tokio::time::timeout;
@@ -14,37 +25,41 @@ use super::messages::{Answer, Request};
 use super::outgoing::{ANSWER_TIMEOUT, Answers, Outgoing};
 use crate::pubsub::{Broker, Topic};
 
-/// No further topic or script joins a request of this size.
+/// A request with topics or scripts ends once it has reached this size.
 pub(super) const REQUEST_BYTES: usize = 256 << 10;
 
-/// The state of both links with another server.
+/// The state of the two links with another server: the one that this server opens, and the one that it accepts.
 #[derive(Default)]
 pub(super) struct Contact {
-    /// Whether the last attempt to open a link to it has succeeded; `None` before the first one has ended.
+    /// Whether the last attempt to open a link has succeeded. `None` until the first attempt has ended.
     pub(super) is_reached: Option<bool>,
-    /// How many links it has opened to this server.
+    /// How many links the other server has opened to this one.
     pub(super) hellos: u64,
-    /// Ends the last of them.
+    /// Closes the latest of those links, when a newer one replaces it.
     pub(super) incoming: CancellationToken,
-    /// Whether all its counts have arrived once.
+    /// Whether the other server has sent all its counts at least once.
     pub(super) has_reported: bool,
 }
 
 #[derive(Default)]
 pub(crate) struct Mesh {
-    /// Counts are read and sent under this lock, so that an older one never follows a newer one.
+    /// Counts are read and sent under this lock, so that an outdated count never follows a newer one.
     links: Mutex<BTreeMap<NodeId, Outgoing>>,
     pub(super) contacts: watch::Sender<BTreeMap<NodeId, Contact>>,
     /// Whether this server has exchanged counts with the others since its start, or has stopped waiting for that.
     pub(super) has_joined: watch::Sender<bool>,
 }
 
-/// The encoded requests with this server's counts of some topics.
+/// Encodes this server's counts of some topics, in requests of about [`REQUEST_BYTES`].
 fn counts<'a>(broker: &'a Broker, topics: &'a [Topic]) -> impl Iterator<Item = Vec<u8>> {
     let mut bytes = 0;
     let ends_request = move |topic: &Topic| {
-        bytes = topic.bytes() + if bytes < REQUEST_BYTES { bytes } else { 0 };
-        bytes >= REQUEST_BYTES
+        bytes += topic.bytes();
+        let is_full = bytes >= REQUEST_BYTES;
+        if is_full {
+            bytes = 0;
+        }
+        is_full
     };
     topics.split_inclusive(ends_request).map(move |topics| {
         Request::Counts(topics.iter().map(|topic| (topic.clone(), broker.local_count(topic))).collect())
@@ -81,7 +96,8 @@ impl Mesh {
         }
     }
 
-    /// Sends this server's counts of some topics. A server includes them once it has answered.
+    /// Sends this server's counts of some topics. Returns the answers to the last request only, because servers answer in
+    /// order.
     pub(crate) fn announce(&self, broker: &Broker, topics: &[Topic]) -> Answers {
         let (mut links, mut last) = (self.links(), Answers::default());
         if !links.is_empty() {
@@ -104,7 +120,7 @@ impl Mesh {
         self.ask(&Request::LoadSettings(revision)).wait().await;
     }
 
-    /// The lines of `CLIENT LIST` from the other servers. The options must be valid.
+    /// The lines of `CLIENT LIST` from the other servers. The caller has checked the options.
     pub(crate) async fn list_clients(&self, options: &[Bytes]) -> String {
         let mut all = String::new();
         for answer in self.ask(&Request::List(options.to_vec())).collect().await {
@@ -115,7 +131,7 @@ impl Mesh {
         all
     }
 
-    /// Runs `CLIENT KILL` at the other servers, and returns the sum of their replies. The options must be valid.
+    /// Runs `CLIENT KILL` at the other servers, and returns the sum of their replies. The caller has checked the options.
     pub(crate) async fn kill_clients(&self, options: &[Bytes]) -> usize {
         let answers = self.ask(&Request::Kill(options.to_vec())).collect().await;
         answers.into_iter().map(|answer| if let Answer::Killed(count) = answer { count } else { 0 }).sum()

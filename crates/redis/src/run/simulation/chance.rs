@@ -4,11 +4,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use raftmap::state::{LEVEL, LEVEL_OF_CLAIMS, LEVEL_OF_PREDECESSORS, LEVEL_OF_QUEUES};
-
-/// Clusters without large writes, without turns, and with turns that share no keys.
-const OLDER_LEVELS: [u8; 3] = [LEVEL_OF_QUEUES, LEVEL_OF_PREDECESSORS, LEVEL_OF_CLAIMS - 1];
-
 /// The settings of a run. A *share* is in how many of a hundred cases something happens.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Settings {
@@ -17,9 +12,6 @@ pub(super) struct Settings {
     pub(super) has_links: bool,
     /// Whether cluster time advances, so that keys expire.
     pub(super) has_time: bool,
-    /// The feature level at the start, and whether the cluster gets the newest one during the run.
-    pub(super) level: u8,
-    pub(super) is_upgraded: bool,
     /// The least time of a message. From 1 ms on, drafts overlap.
     pub(super) latency: Duration,
     pub(super) timeout: Duration,
@@ -48,7 +40,6 @@ pub(super) enum Case {
     LostReply,
     CommitInTurn,
     HeldWrite,
-    ConflictWithoutTurns,
     Listing,
     /// A transaction was discarded for a key that is absent again.
     KeyCameAndWent,
@@ -82,8 +73,6 @@ impl Settings {
             servers: fastrand::usize(1..=3),
             has_links: chance(70),
             has_time: chance(70),
-            level: if chance(50) { LEVEL } else { one_of(&OLDER_LEVELS) },
-            is_upgraded: chance(40),
             latency: Duration::from_micros(one_of(&[200, 1000, 2000])),
             timeout: Duration::from_millis(one_of(&[20, 500])),
             entry_bytes_max: one_of(&[1 << 10, 64 << 10]),

@@ -5,8 +5,6 @@
 
 use std::sync::Arc;
 
-use raftmap::state::LEVEL_OF_TURNS;
-
 use super::chance::{Case, count, settings};
 use super::clients::{Call, Watched, wait_of};
 use super::commands::{SMALL_KEYS_MAX, reads_of_all_keys, unit};
@@ -62,11 +60,8 @@ fn check_call(call: &Call, effect: Option<&Effect>, earliest: Moment, model: &Mo
         (_, Some(_)) => panic!("`{line}` has had an effect, but its client was told {result:?}"),
         (Err(error @ (MapError::Refused(refusal) | MapError::Invalid(refusal))), None) => {
             let lacks_memory = refusal.0.contains("memory");
-            // Without turns, a command can lose until its time is over. Only another port tells of a held write.
-            let has_cause = lacks_memory
-                || settings().fault_share > 0
-                || settings().level < LEVEL_OF_TURNS
-                || error.was_held();
+            // Only another port tells of a held write.
+            let has_cause = lacks_memory || settings().fault_share > 0 || error.was_held();
             assert!(has_cause, "`{line}` is refused without a cause: {refusal:?}");
             count(Case::RefusalForMemory, lacks_memory);
         }
@@ -89,10 +84,9 @@ fn check_call(call: &Call, effect: Option<&Effect>, earliest: Moment, model: &Mo
     earliest
 }
 
-/// Whether the watched key is as `WATCH` has found it. An expiry that is changed and set back can go unnoticed. Without
-/// turns, so can a key that comes and goes.
-fn may_run(Watched { key, began, ended, has_turns }: &Watched, moment: Moment, model: &Model) -> bool {
+/// Whether the watched key is as `WATCH` has found it. An expiry that is changed and set back can go unnoticed.
+fn may_run(Watched { key, began, ended }: &Watched, moment: Moment, model: &Model) -> bool {
     let (state, ended) = (model.state_of(key, moment), model.after(*ended));
     (model.after(*began)..=ended).any(|seen| model.state_of(key, seen) == state)
-        && ((!has_turns && state.is_absent()) || !model.was_written(key, ended..=moment))
+        && !model.was_written(key, ended..=moment)
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use raftmap::state::Txn;
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::command::Wait;
 use raftmap_redis_data::reply::OK;
+use raftmap_state::Txn;
 use tokio_util::sync::CancellationToken;
 
 use super::chance::{chance, has_fault, one_of, settings};
@@ -37,8 +37,6 @@ pub(super) struct Watched {
     /// When `WATCH` was sent, and when it returned.
     pub(super) began: LogIndex,
     pub(super) ended: LogIndex,
-    /// Whether the cluster could confirm that a key stays absent.
-    pub(super) has_turns: bool,
 }
 
 /// What all clients share.
@@ -56,10 +54,6 @@ pub(super) struct Client {
 
 pub(super) fn wait_of(unit: &Unit) -> Option<Wait> {
     unit.steps().next()?.wait()
-}
-
-fn has_turns() -> bool {
-    with_cluster(|cluster| cluster.has_turns())
 }
 
 impl Client {
@@ -90,7 +84,7 @@ impl Client {
     /// Sends one blocking command, a transaction after `WATCH`, or a pipeline.
     pub(super) async fn run(self) {
         let claim = self.runner.server.claim(None);
-        let Some((first, mut unit)) = self.begin(|| Some(any_line(has_turns())), false) else { return };
+        let Some((first, mut unit)) = self.begin(|| Some(any_line()), false) else { return };
         if let Some(wait) = wait_of(&unit) {
             let unit = Arc::new(unit.charged_to(&claim));
             let result = self.block(&unit, &wait).await;
@@ -102,7 +96,7 @@ impl Client {
                 return self.end(first, &unit, Err(error));
             }
         } else {
-            let line = || Some(any_line(has_turns())).filter(|line| !line.starts_with('B'));
+            let line = || Some(any_line()).filter(|line| !line.starts_with('B'));
             units.extend((0..one_of(&[0, 0, 0, 1, 3])).map_while(|_| self.begin(line, true)).map(|it| it.1));
         }
         let units: Vec<_> =
@@ -139,12 +133,11 @@ impl Client {
         let watch = self.map().watch(vec![key.clone()]).await?;
         let ended = committed();
         pause_up_to_ms(10).await;
-        let has_absent_keys =
-            self.map().takes_turns() && watch.states.iter().any(|(_, state)| state.is_absent());
+        let has_absent_keys = watch.states.iter().any(|(_, state)| state.is_absent());
         unit.witness = Witness::here(vec![watch.tracked], has_absent_keys);
         unit.watched = watch.states;
         let call = &mut self.calls.all.borrow_mut()[call];
-        call.watched = Some(Watched { key, began, ended, has_turns: has_turns() });
+        call.watched = Some(Watched { key, began, ended });
         call.began = committed();
         Ok(())
     }

@@ -5,10 +5,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use raftmap::node::NodeId;
-use raftmap::state::live::Body;
-use raftmap::state::{Answer, LEVEL, LEVEL_OF_TURNS, SessionId, SessionLimits};
+use raftmap_node::node::NodeId;
 use raftmap_raft::LogIndex;
+use raftmap_state::{Answer, Body, LEVEL, SessionId, SessionLimits};
 use raftmap_test_clock::shuffled::spawn;
 use tokio::sync::{mpsc, watch};
 
@@ -61,7 +60,7 @@ fn propose(leader: &mut Leader, body: Body) -> Response {
 impl Cluster {
     fn new() -> Self {
         let mut leader = Leader::new();
-        drop(propose(&mut leader, Body::RaiseLevel(settings().level)));
+        drop(propose(&mut leader, Body::RaiseLevel(LEVEL)));
         let member = |_| {
             let opened = propose(&mut leader, Body::OpenSession(SessionLimits::default())).try_recv();
             let Ok(Ok(Answer::SessionOpened(opened))) = opened else { panic!("there is room for a session") };
@@ -88,11 +87,6 @@ impl Cluster {
         let [from, to] = [member.store.applied(), to].map(|index| usize::try_from(index.0).unwrap());
         self.leader.log[from..to].iter().for_each(|logged| drop(member.store.apply(logged.command.clone())));
         member.applied.send_replace(member.store.applied());
-    }
-
-    /// Whether all servers know that the cluster has turns.
-    pub(super) fn has_turns(&self) -> bool {
-        self.members.iter().all(|member| member.store.level() >= LEVEL_OF_TURNS)
     }
 }
 
@@ -125,10 +119,4 @@ async fn lead() {
 pub(super) fn start() {
     (0..settings().servers).for_each(|nth| spawn(apply(nth)));
     spawn(lead());
-    if settings().level < LEVEL && settings().is_upgraded {
-        spawn(async {
-            pause_up_to_ms(150).await;
-            with_cluster(|cluster| drop(propose(&mut cluster.leader, Body::RaiseLevel(LEVEL))));
-        });
-    }
 }

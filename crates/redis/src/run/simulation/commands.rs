@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use fastrand::Rng;
-use raftmap::users::Rights;
+use raftmap_node::users::Rights;
 use raftmap_redis_data::command::{self, ConnectionCommand};
 use raftmap_redis_lua::{Script, call_of};
 
@@ -67,8 +67,8 @@ pub(super) fn unit(line: &str) -> Unit {
     unit
 }
 
-/// The call of a client. Listings are atomic only in a cluster that `has_turns`.
-pub(super) fn any_line(has_turns: bool) -> String {
+/// The call of a client.
+pub(super) fn any_line() -> String {
     let settings = settings();
     let any = match settings.hot_key {
         Some(_) => any_command,
@@ -80,11 +80,8 @@ pub(super) fn any_line(has_turns: bool) -> String {
         None => any_command,
     };
     let has_any = |line: &str, words: &[&str]| words.iter().any(|word| line.contains(word));
-    let is_checkable = |line: &String| {
-        // While time passes, what reads or sets an absolute time would differ between a draft and the model.
-        !(settings.has_time && has_any(line, &["PTTL", "AT "]))
-            && (has_turns || !has_any(line, &["KEYS", "DBSIZE", "SCAN", "sweep"]))
-    };
+    // While time passes, what reads or sets an absolute time would differ between a draft and the model.
+    let is_checkable = |line: &String| !(settings.has_time && has_any(line, &["PTTL", "AT "]));
     // A hot collection is rarely removed, so that it grows into rows.
     let is_hot = |line: &String| {
         settings.hot_key.is_none_or(|key| {

@@ -4,7 +4,7 @@ pub(crate) use raftmap_test_clock::shuffled::spawn;
 
 pub(crate) use super::links::{LinkReader, LinkWriter};
 pub(crate) use super::memory::{HeldMemory, is_exhausted, limit_bytes, scaled};
-pub(crate) use super::node::{CommitName, HeldTurn, KeyChanges, Node, ReadAndWrite, StateView};
+pub(crate) use super::node::{Backend, CommitName, HeldTurn, KeyChanges, Node, StateView};
 pub(crate) use super::port::Server;
 pub(crate) use super::threads::{Handle, spawn_blocking, spawn_thread};
 pub(crate) use super::time::{now, sleep, timeout};

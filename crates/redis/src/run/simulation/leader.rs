@@ -3,11 +3,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftmap::api::{Code, Failure};
-use raftmap::state::live::{Body, Command};
-use raftmap::state::{Answer, LEVEL_OF_CLAIMS, MapName, Refusal};
+use raftmap_node::api::{Code, Failure};
 use raftmap_raft::LogIndex;
-use raftmap_replica::live::{Admitted, Proposal, TurnTime, Turns};
+use raftmap_replica::{Admitted, Proposal, TurnTime, Turns};
+use raftmap_state::{Answer, Body, Command, MapName, Refusal};
 use tokio::sync::{oneshot, watch};
 
 use super::chance::{Case, count};
@@ -72,12 +71,6 @@ impl Leader {
 
     /// Proposes a command. A turn can hold it for up to `time`.
     pub(super) fn propose(&mut self, body: Body, trace: Trace, time: Duration) -> Response {
-        let level = match &body {
-            Body::Write(write) => write.level(),
-            Body::Commit(commit) => commit.level(),
-            _ => 0,
-        };
-        assert!(level <= self.store.level(), "some servers do not understand a write of level {level}");
         let (response, receiver) = oneshot::channel();
         let until_ms = elapsed_ms() + u64::try_from(time.as_millis()).unwrap();
         self.admit(Proposal::new(Ticket { trace, response }, body, None, until_ms));
@@ -107,11 +100,8 @@ impl Leader {
     }
 
     fn append(&mut self, body: Body, trace: Trace) -> Result<Answer, Refusal> {
-        let (index, pauses_expiry) = (self.store.applied().next(), self.pauses_all_expiry());
-        let encode = |body| {
-            let command = Command { stamped_time_ms: Some(cluster_time_ms()), trace: None, body };
-            command.encode_as_leader(None, pauses_expiry)
-        };
+        let index = self.store.applied().next();
+        let encode = |body| Command { stamped_time_ms: Some(cluster_time_ms()), trace: None, body }.encode();
         let command = encode(body.clone());
         self.turns.proposed(index, &body, &command);
         let writes = matches!(body, Body::Write(_) | Body::Commit(_) | Body::Part(_));
@@ -124,14 +114,9 @@ impl Leader {
         result
     }
 
-    /// Older servers cannot hold expiry in one map alone.
-    fn pauses_all_expiry(&self) -> bool {
-        self.store.level() < LEVEL_OF_CLAIMS && !self.turns.held_expiry(cluster_time_ms()).is_empty()
-    }
-
     fn log_ceilings(&mut self) {
         let ceilings = self.turns.held_expiry(cluster_time_ms());
-        if self.store.level() >= LEVEL_OF_CLAIMS && ceilings != self.ceilings {
+        if ceilings != self.ceilings {
             self.ceilings = ceilings.clone();
             self.append(Body::HoldExpiry(ceilings), Trace::new()).unwrap();
         }
@@ -154,7 +139,7 @@ impl Leader {
         self.release();
         self.log_ceilings();
         let is_due = self.store.next_deadline_ms().is_some_and(|due_ms| due_ms <= cluster_time_ms());
-        if is_due && !self.pauses_all_expiry() {
+        if is_due {
             drop(self.propose(Body::Time, Trace::new(), Duration::ZERO));
         }
     }

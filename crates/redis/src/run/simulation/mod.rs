@@ -2,8 +2,8 @@
 //! simulated.
 //!
 //! Transactions are delayed, reordered, repeated, lost and refused, servers lag, links break, leaders change, clients
-//! leave, memory runs out, keys expire, another port writes, and all use the same keys. Some clusters have no turns, or
-//! get them during the run. Afterwards, a model runs the committed units one by one, and each reply is compared with it.
+//! leave, memory runs out, keys expire, another port writes, and all use the same keys. Afterwards, a model runs the
+//! committed units one by one, and each reply is compared with it.
 //!
 //! | module | task |
 //! |---|---|

@@ -4,10 +4,9 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::state::live::Body;
-use raftmap::state::{Commit, MapName, Operation};
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::draft::KeyState;
+use raftmap_state::{Body, Commit, MapName, Operation};
 
 use super::leader::{Logged, encode_without_time};
 use super::store::{Store, View};

@@ -1,4 +1,4 @@
-//! A server's node, with the methods of [`raftmap::Node`] that the port calls. Its writes are delayed, reordered,
+//! A server's node, with the methods of [`raftmap_node::Node`] that the port calls. Its writes are delayed, reordered,
 //! repeated, lost and refused.
 
 use std::collections::BTreeSet;
@@ -8,18 +8,16 @@ use std::sync::{Arc, LazyLock, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftmap::api::{Call, Code, Consistency, Failure, FailureOutcome, ReadOptions};
-use raftmap::node::{Change, NodeId};
-use raftmap::state::live::Body;
-use raftmap::state::validate::RequestLimits;
-use raftmap::state::{
-    Answer, Claim, Commit, Delete, ElementView, KeyCount, KeyRange, LEVEL_OF_CLAIMS, MapName, MemoryEngine,
-    PackedTxn, SessionTag, StageId, Staging, StateError, Tracked, Turn, TurnId, TurnStep, Write, WriteId,
-    WriteRequest,
-};
 use raftmap_client::Client;
+use raftmap_node::api::{Call, Code, Consistency, Failure, FailureOutcome, ReadOptions};
+use raftmap_node::node::{Change, NodeId};
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::draft::KeyState;
+use raftmap_state::validate::RequestLimits;
+use raftmap_state::{
+    Answer, Body, Claim, Commit, ElementView, KeyCount, KeyRange, MapName, MemoryEngine, PackedTxn,
+    SessionTag, StageId, Staging, StateError, Tracked, Turn, TurnId, TurnStep, Write, WriteId, WriteRequest,
+};
 use raftmap_test_clock::shuffled::spawn;
 use tokio::sync::{mpsc, watch};
 
@@ -38,19 +36,14 @@ const IN_PLACE_ROWS_MAX: usize = 64;
 #[derive(Clone)]
 pub(crate) struct Node(pub(super) usize);
 
-pub(crate) trait ReadAndWrite {
+pub(crate) trait Backend {
     fn limits(&self) -> &RequestLimits;
-    fn feature_level(&self) -> u8;
 }
 
-impl ReadAndWrite for Node {
+impl Backend for Node {
     fn limits(&self) -> &RequestLimits {
         static LIMITS: LazyLock<RequestLimits> = LazyLock::new(RequestLimits::default);
         &LIMITS
-    }
-
-    fn feature_level(&self) -> u8 {
-        self.member(|member| member.store.level())
     }
 }
 
@@ -147,23 +140,15 @@ impl Node {
                 assert!(!is_staged || name.is_none(), "a named transaction must fit one entry");
                 (txn.into_commit(map.clone())?, is_staged)
             }
-            Change::LargeDelete(keys) => {
-                let keys = BTreeSet::from_iter(keys).into_iter().collect();
-                (write(WriteRequest::Delete(Delete { keys, return_previous: false })).into(), true)
-            }
         };
         if is_staged {
             self.stage(&mut commit, time).await?;
-            commit.staged_maps = (self.feature_level() >= LEVEL_OF_CLAIMS).then(|| vec![map.clone()]);
+            commit.staged_maps = Some(vec![map.clone()]);
         }
         let attempt = || Body::Commit(Box::new(Commit { session: Some(sequence.tag()), ..commit.clone() }));
         let answer = self.send(attempt, trace, time).await?;
         if matches!(&answer, Answer::Txn(txn) if !txn.succeeded) {
-            if with_cluster(|cluster| cluster.has_turns()) {
-                trace::conflict(self.0, trace);
-            } else {
-                count(Case::ConflictWithoutTurns, true);
-            }
+            trace::conflict(self.0, trace);
         }
         Ok(answer)
     }
@@ -199,10 +184,6 @@ impl Node {
     ) -> Result<(HeldTurn, LogIndex), Failure> {
         if has_fault() {
             return Err(no_leader(FailureOutcome::NotApplied));
-        }
-        if self.feature_level() < LEVEL_OF_CLAIMS {
-            claim.read.add(&claim.written);
-            return begin_turn(Claim::exclusive(claim.read), time).await;
         }
         let map = MapName::default();
         self.first_expiry_ms(&keys).inspect(|time_ms| claim.add_expiry(&map, *time_ms));

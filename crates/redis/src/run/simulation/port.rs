@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use raftmap::front::AcceptedConnection;
+use raftmap_node::front::AcceptedConnection;
 use raftmap_redis_data::limits::Limits;
 use raftmap_redis_data::refusal::Refusal;
 
@@ -60,9 +60,5 @@ impl Acceptor {
 impl Readiness {
     pub(crate) fn is_ready(&self) -> bool {
         true
-    }
-
-    pub(crate) fn is_starting(&self) -> bool {
-        false
     }
 }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap::state::validate::RequestLimits;
-use raftmap::state::{Answer, ElementView, MapName, MemoryEngine, Refusal, StateMachine, Tracked};
 use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
 use raftmap_redis_data::draft::{Draft, KeyState};
 use raftmap_redis_data::source::{Source, ViewSource};
+use raftmap_state::validate::RequestLimits;
+use raftmap_state::{Answer, ElementView, MapName, MemoryEngine, Refusal, StateMachine, Tracked};
 
 pub(super) struct Store(StateMachine<MemoryEngine>);
 
@@ -31,10 +31,6 @@ impl Store {
 
     pub(super) fn applied(&self) -> LogIndex {
         self.0.applied().index
-    }
-
-    pub(super) fn level(&self) -> u8 {
-        self.0.level()
     }
 
     pub(super) fn log_time_ms(&self) -> u64 {

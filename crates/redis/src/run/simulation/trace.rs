@@ -124,7 +124,7 @@ pub(in crate::run) fn direct(units: &[Arc<Unit>]) {
     units.iter().enumerate().for_each(|(nth, direct)| unit(nth, direct, true, cluster_time_ms()));
 }
 
-/// A commit of a server has conflicted in a cluster with turns. Panics if a call has lost too often without a fault.
+/// A commit of a server has conflicted. Panics if a call has lost too often without a fault.
 pub(super) fn conflict(server: usize, trace: &Trace) {
     for Ran { call, unit, .. } in trace {
         let Some(call) = call else { continue };

@@ -1,11 +1,11 @@
-//! Keeps a successor close: the leader slows writes until some voter could apply its backlog in about a second.
+//! Keeps failovers short: the leader slows writes until some voter could apply its backlog in about a second.
 //!
-//! A new leader serves nothing until it has applied its whole log. So a failover takes as long as the backlog of the
-//! follower that is closest. Only that one counts, and one slow follower slows nobody. If none makes progress, slower
-//! writes would not help, and the leader does not wait.
+//! A new leader serves nothing until it has applied its whole log. So only the voter with the shortest backlog counts,
+//! and one slow follower slows nobody. A follower that makes no progress does not count either: slower writes would not
+//! help it.
 //!
-//! The backlog is measured by the time that it will take, not by its age. A follower that applies a tenth of the writes
-//! has ten seconds of work after one second.
+//! For example, the best follower applies 1,000 entries a second, and lags by 2,000. Its backlog is 2 s, so the leader
+//! allows 500 writes a second. The limit rises to the follower's rate as the backlog falls to 0.8 s.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -13,16 +13,16 @@ use raftmap_raft::{LogIndex, NodeId};
 
 use super::rates::{COMMAND_BYTES, Mark, Rate, settling_rate};
 
-/// The backlog at which the limit settles. It ends at half of that.
+/// A longer backlog starts a limit, which settles at this backlog. The limit ends at half of it.
 const BACKLOG_MS: u64 = 800;
 /// A younger backlog starts no limit, unless one has just ended: the follower's rate may still be that of an idle server.
 const AGE_MIN_MS: u64 = 300;
 /// A follower that applies nothing of its backlog for this long is stuck.
 const STUCK_MS: u64 = 2_000;
-/// However long a follower's backlog is, writes may go on at this fraction of its rate.
+/// However long a follower's backlog is, writes may continue at the follower's rate divided by this.
 const SLOWDOWN_MAX: u64 = 4;
-/// Followers that take long for each batch, however small, cannot slow writes below this rate. It falls as their backlog
-/// ages, since they are then slower than that.
+/// The lowest limit, because a follower can take long even for a small batch. It falls as the follower's backlog ages,
+/// since the follower is then really slower than this.
 const RATE_MIN: u64 = 256 * COMMAND_BYTES;
 
 /// A follower that could become the leader.
@@ -47,7 +47,7 @@ pub(super) struct Successors {
 struct Speed {
     /// In thousandths of entries, since the cost of those from before this term is unknown.
     rate: Rate,
-    /// When it last applied something, or had nothing to apply.
+    /// When the follower last applied something, or had nothing to apply.
     advanced_ms: u64,
 }
 

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raftmap_raft::{Config, Ctx, HardState, LogIndex, Membership, NodeId, Restored, Term};
-use raftmap_replica::live::PeerBatch;
-use raftmap_replica::{Event, JoinState, LogSize, Now, Replica, ReplicaConfig, StateView};
+use raftmap_replica::{Event, JoinState, LogSize, Now, PeerBatch, Replica, ReplicaConfig, StateView};
 use raftmap_state::{LEVEL, Member};
 
 use super::{Completion, ELECTION_TICKS, Server, TICK_MS, member};
@@ -18,6 +17,8 @@ pub(crate) struct Cluster {
     pub(crate) ahead_ms: BTreeMap<u64, i64>,
     /// Pairs of servers without a connection.
     pub(crate) cut: BTreeSet<(u64, u64)>,
+    /// Whether the network loses the messages with histories of terms.
+    pub(crate) loses_histories: bool,
     pub(crate) ended: BTreeMap<Ctx, Completion>,
     pub(super) next_ctx: u64,
 }
@@ -32,7 +33,16 @@ impl Cluster {
         let nodes = (1..=count).map(|id| (id, Server::new(id, &voters, &adjust))).collect();
         let now = Now { wall_ms: 1_000_000, monotonic_ms: 0 };
         let (network, cut, ended) = (VecDeque::new(), BTreeSet::new(), BTreeMap::new());
-        let mut cluster = Self { nodes, now, ahead_ms: BTreeMap::new(), network, cut, ended, next_ctx: 1 };
+        let mut cluster = Self {
+            nodes,
+            now,
+            ahead_ms: BTreeMap::new(),
+            network,
+            cut,
+            loses_histories: false,
+            ended,
+            next_ctx: 1,
+        };
         for (a, b) in (1..=count).flat_map(|a| (1..=count).map(move |b| (a, b))).filter(|(a, b)| a != b) {
             cluster.connect(a, b);
         }
@@ -82,7 +92,14 @@ impl Cluster {
     /// Starts a server that is not an initial member and supports this feature level, and connects all others to it.
     pub(crate) fn join_with(&mut self, id: u64, level: u8) {
         let voters = Membership::of_voters((1..id).map(NodeId));
-        self.nodes.insert(id, Server::new(id, &voters, &|config| ReplicaConfig { level, ..config }));
+        self.nodes.insert(
+            id,
+            Server::new(id, &voters, &|config| ReplicaConfig {
+                level,
+                level_min: self.nodes[&1].config.level_min,
+                ..config
+            }),
+        );
         for other in 1..id {
             self.connect(other, id);
             self.connect(id, other);
@@ -142,8 +159,11 @@ impl Cluster {
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             busy |= self.run(id);
         }
-        while let Some((from, to, batch)) = self.network.pop_front() {
+        while let Some((from, to, mut batch)) = self.network.pop_front() {
             busy = true;
+            batch.messages.retain(|it| {
+                !(self.loses_histories && matches!(it, raftmap_replica::PeerMessage::History(_)))
+            });
             if self.nodes.contains_key(&to.0) && !self.is_cut(from.0, to.0) {
                 self.event(to.0, Event::Peer { from, batch });
             }

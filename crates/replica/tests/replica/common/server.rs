@@ -12,8 +12,9 @@ use raftmap_replica::{
     Event, LogSize, Notice, Replica, ReplicaConfig, Serves, StateHealth, StateSize, StateView, StateWorker,
     StopKind,
 };
-use raftmap_state::live::{Body, Command};
-use raftmap_state::{Engine, MemberAddress, MemoryEngine, Snapshot as _, StateMachine, WriteRequest};
+use raftmap_state::{
+    Body, Command, Engine, MemberAddress, MemoryEngine, Snapshot as _, StateMachine, WriteRequest,
+};
 
 use super::{ELECTION_TICKS, HEARTBEAT_TICKS, member};
 

@@ -8,16 +8,12 @@
 //! in use. Each server cleans on its own schedule, which does not affect reads, snapshots or digests.
 
 mod plan;
-pub(super) mod references;
-mod schedule;
-mod thread;
+pub mod references;
 
 use bytes::Bytes;
 
 use self::plan::{Limits, Tally};
-pub(super) use self::references::{StoredRows, StoredView, references};
-pub(super) use self::schedule::{Effort, Signs};
-pub(super) use self::thread::{Background, CleanerThread};
+pub use self::references::{StoredRows, StoredView, references};
 use super::values::record_bytes;
 use super::values::store::ValueStore;
 use crate::error::EngineError;
@@ -29,9 +25,17 @@ const RECORDS_MAX: usize = 1 << 20;
 /// How many obsolete rows are removed at once.
 const OBSOLETE_ROWS_MAX: usize = 1024;
 
+/// How much a pass may copy for what it frees.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Effort {
+    /// Less than it frees.
+    Usual,
+    /// Up to seven times as much. Mere overwrites do not justify that, since they would cause it again and again.
+    Thorough,
+}
+
 /// What the value files and the history hold, in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
 pub struct Usage {
     /// The current values that are in value files.
     pub value_bytes: u64,
@@ -47,14 +51,14 @@ pub struct Usage {
 
 /// The free space on the disk.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct FreeSpace {
+pub struct FreeSpace {
     /// How much the cleaner may write.
-    pub(super) bytes: u64,
-    pub(super) is_short: bool,
+    pub bytes: u64,
+    pub is_short: bool,
 }
 
 /// An engine, as the cleaner sees it.
-pub(super) trait Cleanable {
+pub trait Cleanable {
     type View: StoredView;
 
     fn store(&self) -> &ValueStore;
@@ -80,23 +84,23 @@ pub(super) trait Cleanable {
 }
 
 /// One run of the cleaner, after it has read the rows.
-pub(super) struct Pass {
+pub struct Pass {
     kept: Kept,
     /// Whether enough can be freed. If not, there are no groups.
-    is_worthwhile: bool,
+    pub is_worthwhile: bool,
     /// Whether groups were left for the next pass.
-    is_partial: bool,
+    pub is_partial: bool,
     groups: Vec<Group>,
     /// The number of values in use.
-    values: u64,
-    usage: Usage,
+    pub values: u64,
+    pub usage: Usage,
 }
 
 /// The result of a pass.
-pub(super) struct Swept {
-    usage: Usage,
+pub struct Swept {
+    pub usage: Usage,
     /// Whether it has ended early, because a copy did not fit.
-    lacked_space: bool,
+    pub lacked_space: bool,
 }
 
 /// Files that become one.
@@ -108,7 +112,7 @@ struct Group {
 
 impl Pass {
     /// Finds out what to free, and removes obsolete rows. `None`: it was cancelled.
-    pub(super) fn mark(
+    pub fn mark(
         engine: &impl Cleanable,
         effort: Effort,
         is_cancelled: &impl Fn() -> bool,
@@ -243,7 +247,7 @@ impl Pass {
     }
 
     /// Frees the space, one file at a time. That can take long, so it reports the garbage at each step.
-    pub(super) fn sweep(
+    pub fn sweep(
         self,
         engine: &impl Cleanable,
         is_cancelled: &impl Fn() -> bool,

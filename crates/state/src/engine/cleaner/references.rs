@@ -8,10 +8,10 @@ use crate::error::EngineError;
 use crate::format::layout::{self, Kept, Owner, Use};
 use crate::format::{DecodeError, table};
 
-pub(in crate::engine) type StoredRows = Box<dyn Iterator<Item = Result<Row, EngineError>> + Send>;
+pub type StoredRows = Box<dyn Iterator<Item = Result<Row, EngineError>> + Send>;
 
 /// A snapshot that also shows its rows as they are stored.
-pub(in crate::engine) trait StoredView {
+pub trait StoredView {
     /// The rows of a range, without reading value files.
     fn stored(&self, start: &[u8], end: &[u8]) -> StoredRows;
 
@@ -23,14 +23,14 @@ fn undecodable(error: DecodeError) -> EngineError {
 }
 
 /// The part of the history that a view must keep.
-pub(super) fn kept(view: &impl StoredView) -> Result<Kept, EngineError> {
+pub fn kept(view: &impl StoredView) -> Result<Kept, EngineError> {
     let counters = view.stored(&table::COUNTERS_KEY, &[table::COUNTERS_KEY[0], 0]).next().transpose()?;
     Kept::of(counters.map(|(_, row)| row)).map_err(undecodable)
 }
 
 /// The key and the use of each row that may refer to a value, or may be obsolete. Each value in use occurs once,
 /// if its owner `has_values`.
-pub(in crate::engine) fn references<V: StoredView>(
+pub fn references<V: StoredView>(
     view: &V,
     has_values: [bool; 2],
 ) -> Result<impl Iterator<Item = Result<(Bytes, Use), EngineError>> + Send + use<V>, EngineError> {

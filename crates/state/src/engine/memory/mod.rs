@@ -8,7 +8,7 @@
 mod range;
 mod store;
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use fastrand::Rng;
@@ -20,6 +20,7 @@ use super::{BoxedRows, Engine, Ingest, Row, RowChange, Snapshot};
 use crate::error::EngineError;
 use crate::format::layout::Owner;
 use crate::model::address::Address;
+use crate::mutex::locked;
 
 /// The maximum number of commits that are not durable yet. Beyond it, they become durable, as in a real engine.
 const BATCHES_PENDING_MAX: usize = 256;
@@ -77,19 +78,17 @@ impl MemoryEngine {
     ///
     /// # Errors
     /// If the engine failed, or a value is missing or corrupted.
-    #[doc(hidden)]
     pub fn clean(&self) -> Result<(), EngineError> {
         self.working("clean")?.clean()
     }
 
     /// The size of the value files.
-    #[doc(hidden)]
     pub fn value_file_bytes(&self) -> u64 {
         self.lock().values.bytes()
     }
 
     fn lock(&self) -> MutexGuard<'_, MemoryStore> {
-        self.store.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.store)
     }
 
     fn working(&self, doing: &'static str) -> Result<MutexGuard<'_, MemoryStore>, EngineError> {

@@ -7,12 +7,13 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
 
 use crate::model::address::Address;
+use crate::mutex::locked;
 
 /// Further records are noted once there is room, when they are read again.
 const RECORDS_MAX: usize = 1 << 16;
@@ -40,28 +41,24 @@ pub fn awaiting_repairs<T>(keeps_waiting: impl Fn(u32) -> bool + 'static, read: 
 }
 
 #[derive(Debug, Default)]
-pub(in crate::engine) struct DamagedRecords {
+pub struct DamagedRecords {
     records: Mutex<BTreeMap<Address, Record>>,
     changed: Condvar,
     has_substitutes: AtomicBool,
 }
 
 #[derive(Clone, Debug, Default)]
-pub(in crate::engine) struct Record {
+pub struct Record {
     /// The row that referred to it at the last search.
-    pub(in crate::engine) row_key: Option<Bytes>,
-    pub(in crate::engine) failed_attempts: u32,
+    pub row_key: Option<Bytes>,
+    pub failed_attempts: u32,
     /// Whether the last attempt has shown that waiting is useless.
     is_hopeless: bool,
 }
 
 impl DamagedRecords {
-    fn records(&self) -> MutexGuard<'_, BTreeMap<Address, Record>> {
-        self.records.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    pub(in crate::engine) fn note(&self, address: Address) {
-        let mut records = self.records();
+    pub fn note(&self, address: Address) {
+        let mut records = locked(&self.records);
         if records.len() < RECORDS_MAX || self.has_substitutes() {
             records.entry(address).or_default();
         }
@@ -70,7 +67,7 @@ impl DamagedRecords {
     /// Returns whether another read may succeed.
     pub(super) fn await_repair(&self, address: Address) -> bool {
         WAIT_CONDITION.with_borrow(|condition| {
-            let mut records = self.records();
+            let mut records = locked(&self.records);
             let (Some(keeps_waiting), Some(record)) = (condition, records.get(&address)) else {
                 return false;
             };
@@ -87,39 +84,39 @@ impl DamagedRecords {
         })
     }
 
-    pub(in crate::engine) fn count(&self) -> usize {
-        self.records().len()
+    pub fn count(&self) -> usize {
+        locked(&self.records).len()
     }
 
-    pub(in crate::engine) fn all(&self) -> Vec<(Address, Record)> {
-        self.records().iter().map(|(address, record)| (*address, record.clone())).collect()
+    pub fn all(&self) -> Vec<(Address, Record)> {
+        locked(&self.records).iter().map(|(address, record)| (*address, record.clone())).collect()
     }
 
-    pub(in crate::engine) fn has_any_in(&self, addresses: &Range<u64>) -> bool {
+    pub fn has_any_in(&self, addresses: &Range<u64>) -> bool {
         let [start, end] = [addresses.start, addresses.end].map(|start| Address { start, bytes: 0 });
-        self.records().range(start..end).next().is_some()
+        locked(&self.records).range(start..end).next().is_some()
     }
 
     /// Returns whether this record is damaged.
-    pub(in crate::engine) fn set_row(&self, address: Address, row_key: &Bytes) -> bool {
-        self.records().get_mut(&address).map(|record| record.row_key = Some(row_key.clone())).is_some()
+    pub fn set_row(&self, address: Address, row_key: &Bytes) -> bool {
+        locked(&self.records).get_mut(&address).map(|record| record.row_key = Some(row_key.clone())).is_some()
     }
 
-    pub(in crate::engine) fn attempt_failed(&self, address: Address, is_hopeless: bool) {
-        if let Some(record) = self.records().get_mut(&address) {
+    pub fn attempt_failed(&self, address: Address, is_hopeless: bool) {
+        if let Some(record) = locked(&self.records).get_mut(&address) {
             record.failed_attempts = record.failed_attempts.saturating_add(1);
             record.is_hopeless = is_hopeless;
         }
         self.changed.notify_all();
     }
 
-    pub(in crate::engine) fn forget(&self, address: Address) {
-        self.records().remove(&address);
+    pub fn forget(&self, address: Address) {
+        locked(&self.records).remove(&address);
         self.changed.notify_all();
     }
 
     /// From now on, reads return zeros in place of damaged values.
-    pub(in crate::engine) fn use_substitutes(&self) {
+    pub fn use_substitutes(&self) {
         self.has_substitutes.store(true, Ordering::Relaxed);
     }
 

@@ -2,7 +2,7 @@
 
 use std::io;
 use std::ops::Range;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::{Bytes, BytesMut};
 use raftmap_os::descriptors::is_lack;
@@ -13,9 +13,10 @@ use super::name::Name;
 use super::record::{self, HEADER_BYTES, record_bytes};
 use crate::error::engine::{Cause, EngineError, FileError};
 use crate::model::address::Address;
+use crate::mutex::locked;
 
 #[derive(Debug)]
-pub(in crate::engine) struct ValueFile {
+pub struct ValueFile {
     pub(super) name: Name,
     /// The first address.
     pub(super) first: u64,
@@ -99,7 +100,7 @@ impl ValueFile {
 
     fn content(&self) -> Option<MutexGuard<'_, Content>> {
         let Form::Plain(content) = &self.form else { return None };
-        Some(content.lock().unwrap_or_else(PoisonError::into_inner))
+        Some(locked(content))
     }
 
     /// The addresses that belong to this file.
@@ -223,9 +224,7 @@ impl ValueFile {
     }
 
     /// Verifies the records that are written, one for each item, which is its size. Reads bypass the page cache.
-    pub(in crate::engine) fn verify(
-        self: Arc<Self>,
-    ) -> impl Iterator<Item = Result<u64, EngineError>> + Send {
+    pub fn verify(self: Arc<Self>) -> impl Iterator<Item = Result<u64, EngineError>> + Send {
         let end = self.content().map_or_else(|| self.records_bytes(), |content| content.written_bytes);
         let (mut nth, mut offset) = (0, 0);
         std::iter::from_fn(move || {

@@ -19,11 +19,11 @@ use crate::model::address::Address;
 
 /// Files in the order of their addresses. They stay on disk as long as this exists.
 #[derive(Debug)]
-pub(in crate::engine) struct FileSet {
+pub struct FileSet {
     pub(super) folder: Arc<dyn Folder>,
     pub(super) files: Vec<Arc<ValueFile>>,
     /// Shared with earlier and later sets.
-    pub(in crate::engine) damaged: Arc<DamagedRecords>,
+    pub damaged: Arc<DamagedRecords>,
 }
 
 impl Deref for FileSet {
@@ -36,7 +36,7 @@ impl Deref for FileSet {
 
 impl FileSet {
     /// The index of the file that has this record.
-    pub(in crate::engine) fn find(&self, address: Address) -> Result<usize, EngineError> {
+    pub fn find(&self, address: Address) -> Result<usize, EngineError> {
         let nth = self.partition_point(|file| file.first <= address.start).checked_sub(1);
         let end = address.start.saturating_add(record_bytes(address));
         nth.filter(|nth| end <= self[*nth].addresses().end).ok_or_else(|| {
@@ -51,12 +51,12 @@ impl FileSet {
         self[self.find(address)?].read(address, may_wait)
     }
 
-    pub(in crate::engine) fn is_readable(&self, address: Address) -> bool {
+    pub fn is_readable(&self, address: Address) -> bool {
         self.read_file(address, true).is_ok()
     }
 
     /// Reads and verifies a record. Notes it if it is damaged.
-    pub(in crate::engine) fn read_record(&self, address: Address) -> Result<Vec<u8>, EngineError> {
+    pub fn read_record(&self, address: Address) -> Result<Vec<u8>, EngineError> {
         match self.read_file(address, true) {
             Err(error) if error.is_damage() => {
                 self.damaged.note(address);
@@ -95,7 +95,7 @@ impl FileSet {
     }
 
     /// Reads values. The disk loads all of them at the same time, which matters since they can be far apart.
-    pub(in crate::engine) fn read_all(&self, addresses: &[Address]) -> Result<Vec<Bytes>, EngineError> {
+    pub fn read_all(&self, addresses: &[Address]) -> Result<Vec<Bytes>, EngineError> {
         if let [address] = addresses {
             return Ok(vec![self.read(*address)?]);
         }
@@ -125,13 +125,13 @@ impl FileSet {
     }
 
     /// Whether a damaged record still has its checksum, and that is the one of this value.
-    pub(in crate::engine) fn has_checksum_of(&self, address: Address, value: &[u8]) -> bool {
+    pub fn has_checksum_of(&self, address: Address, value: &[u8]) -> bool {
         let mut header = [0; HEADER_BYTES];
         self.read_start(address, &mut header).is_ok() && record::has_checksum_of(&header, address, value)
     }
 
     /// Writes a damaged record again.
-    pub(in crate::engine) fn overwrite(&self, address: Address, value: &[u8]) -> Result<(), EngineError> {
+    pub fn overwrite(&self, address: Address, value: &[u8]) -> Result<(), EngineError> {
         self[self.find(address)?].overwrite(address, value)?;
         self.damaged.forget(address);
         Ok(())

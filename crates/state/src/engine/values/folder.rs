@@ -8,7 +8,7 @@ use super::name::Name;
 
 /// A directory of files that are only appended to. Until [`Self::sync`] returns, a crash can lose or garble what was
 /// appended. Until [`Self::sync_names`] returns, it can undo any creation, renaming or removal.
-pub(in crate::engine) trait Folder: Debug + Send + Sync {
+pub trait Folder: Debug + Send + Sync {
     /// The path of a file, for errors.
     fn path(&self, name: Name) -> PathBuf;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use fastrand::Rng;
 use raftmap_os::descriptors::retry;
@@ -12,6 +12,7 @@ use rustix::io::Errno;
 
 use super::folder::Folder;
 use super::name::Name;
+use crate::mutex::locked;
 
 /// How many more changes a simulated disk makes until its power fails. Clones share the count.
 #[derive(Clone, Debug)]
@@ -68,12 +69,12 @@ impl MemoryFolder {
 
     /// An independent folder with the same content, synced or not.
     pub(in crate::engine) fn copy(&self, power: Power) -> Self {
-        Self::with(self.state().clone(), power)
+        Self::with(locked(&self.state).clone(), power)
     }
 
     /// The folder after a power failure. Each change of a name that was not synced may be lost by itself.
     pub(in crate::engine) fn after_crash(&self, rng: &mut Rng, power: Power) -> Self {
-        let State { names, mut synced_names, mut files, is_full } = self.state().clone();
+        let State { names, mut synced_names, mut files, is_full } = locked(&self.state).clone();
         synced_names.retain(|name, _| names.contains_key(name) || rng.bool());
         for (name, number) in names {
             if synced_names.get(&name) != Some(&number) && rng.bool() {
@@ -94,7 +95,7 @@ impl MemoryFolder {
 
     #[cfg(test)]
     pub(super) fn set_full(&self, is_full: bool) {
-        self.state().is_full = is_full;
+        locked(&self.state).is_full = is_full;
     }
 
     #[cfg(test)]
@@ -109,13 +110,9 @@ impl MemoryFolder {
         retry(|| if refuse().is_ok() { Err(Errno::MFILE.into()) } else { Ok(()) })
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn change<T>(&self, change: impl FnOnce(&mut State) -> Option<T>) -> io::Result<T> {
         self.power.spend()?;
-        change(&mut self.state()).ok_or_else(|| io::ErrorKind::NotFound.into())
+        change(&mut locked(&self.state)).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 }
 
@@ -131,7 +128,7 @@ impl Folder for MemoryFolder {
     }
 
     fn list(&self) -> io::Result<Vec<(Name, u64)>> {
-        let State { names, files, .. } = &*self.state();
+        let State { names, files, .. } = &*locked(&self.state);
         Ok(names.iter().map(|(name, number)| (*name, files[number].content.len() as u64)).collect())
     }
 
@@ -146,7 +143,7 @@ impl Folder for MemoryFolder {
     }
 
     fn append(&self, name: Name, bytes: &[u8]) -> io::Result<()> {
-        if self.state().is_full {
+        if locked(&self.state).is_full {
             return Err(io::ErrorKind::StorageFull.into());
         }
         self.change(|state| state.file(name).map(|file| file.content.extend_from_slice(bytes)))
@@ -167,7 +164,7 @@ impl Folder for MemoryFolder {
 
     fn read(&self, name: Name, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
         self.take_descriptor()?;
-        let mut state = self.state();
+        let mut state = locked(&self.state);
         let content = &state.file(name).ok_or(io::ErrorKind::NotFound)?.content;
         let part = usize::try_from(offset).ok().and_then(|offset| content.get(offset..)?.get(..buffer.len()));
         buffer.copy_from_slice(part.ok_or(io::ErrorKind::UnexpectedEof)?);

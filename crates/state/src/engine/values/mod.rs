@@ -12,32 +12,31 @@
 mod damaged;
 mod file;
 mod file_set;
-mod folder;
+pub mod folder;
 mod index;
 mod memory_folder;
-mod name;
+pub mod name;
 mod pack;
 pub(super) mod read_ahead;
 pub(super) mod read_memory;
-mod real_folder;
 mod record;
 mod recovery;
-pub(super) mod store;
+pub mod store;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 pub use self::damaged::awaiting_repairs;
 use self::file::ValueFile;
-pub(super) use self::file_set::FileSet;
-pub(super) use self::folder::Folder;
+pub use self::file_set::FileSet;
+pub use self::folder::Folder;
 pub(super) use self::memory_folder::{MemoryFolder, Power};
-pub(super) use self::real_folder::RealFolder;
 pub(super) use self::record::record_bytes;
 use super::UNSYNCED_BYTES_MAX;
 use crate::error::engine::{Cause, EngineError};
 use crate::model::address::Address;
+use crate::mutex::locked;
 
 /// New records are written when they take this much memory, in bytes.
 const UNWRITTEN_BYTES_MAX: u64 = 512 << 10;
@@ -47,7 +46,7 @@ type Unsynced = Vec<(Arc<ValueFile>, bool)>;
 
 /// One sequence of values. One thread appends, and any thread reads.
 #[derive(Debug)]
-pub(super) struct Values {
+pub struct Values {
     folder: Arc<dyn Folder>,
     /// A file is complete when it has this size.
     pub(super) file_bytes: u64,
@@ -91,7 +90,7 @@ impl State {
 
 impl Values {
     /// Opens the values in a folder. `end` is the result of the last [`Self::sync`] that rows may rely on.
-    pub(super) fn open(folder: Arc<dyn Folder>, end: u64, file_bytes: u64) -> Result<Self, EngineError> {
+    pub fn open(folder: Arc<dyn Folder>, end: u64, file_bytes: u64) -> Result<Self, EngineError> {
         let files = recovery::recover(&folder, end)?;
         let state = State {
             generation: files.iter().map(|file| file.name.generation()).max().unwrap_or(0),
@@ -130,11 +129,11 @@ impl Values {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.state)
     }
 
     /// The current files. They have all values so far that are in use.
-    pub(super) fn files(&self) -> Arc<FileSet> {
+    pub fn files(&self) -> Arc<FileSet> {
         Arc::clone(&self.state().files)
     }
 
@@ -150,7 +149,7 @@ impl Values {
     }
 
     /// Adds a value, in memory. Call [`Self::write_if_full`] from time to time.
-    pub(super) fn append(&self, value: &[u8]) -> Address {
+    pub fn append(&self, value: &[u8]) -> Address {
         let mut state = self.state();
         let bytes = u32::try_from(value.len()).expect("values are limited to far less than 4 GiB");
         let address = Address { start: state.end, bytes };
@@ -167,7 +166,7 @@ impl Values {
     }
 
     /// Reports that the rows of all values so far are visible.
-    pub(super) fn settle(&self) {
+    pub fn settle(&self) {
         self.settled_end.store(self.state().end, Ordering::Release);
     }
 
@@ -177,12 +176,12 @@ impl Values {
     }
 
     /// Whether few enough records wait in memory.
-    pub(super) fn has_room(&self) -> bool {
+    pub fn has_room(&self) -> bool {
         let state = self.state();
         state.end - state.written_end < UNWRITTEN_BYTES_MAX
     }
 
-    pub(super) fn write_if_full(&self) -> Result<(), EngineError> {
+    pub fn write_if_full(&self) -> Result<(), EngineError> {
         if self.has_room() { Ok(()) } else { self.write().map(drop) }
     }
 
@@ -196,7 +195,7 @@ impl Values {
 
     /// Writes all records so far. Returns their end, and the files to sync.
     fn write(&self) -> Result<(u64, Unsynced), EngineError> {
-        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let _writing = locked(&self.writing);
         let state = self.state();
         let files: Vec<_> =
             state.unsynced.iter().map(|file| (Arc::clone(file), state.is_complete(file))).collect();
@@ -208,7 +207,7 @@ impl Values {
     }
 
     /// Makes all records so far durable, and returns their end. Only one thread at a time may call this.
-    pub(super) fn sync(&self) -> Result<u64, EngineError> {
+    pub fn sync(&self) -> Result<u64, EngineError> {
         let (end, files) = self.write()?;
         let synced_end = self.state().synced_end;
         for (file, is_complete) in files.iter().filter(|(_, is_complete)| *is_complete || end > synced_end) {
@@ -258,7 +257,7 @@ impl Values {
     }
 
     /// Deletes the replaced files that no view can read.
-    pub(super) fn remove_retired(&self) -> Result<(), EngineError> {
+    pub fn remove_retired(&self) -> Result<(), EngineError> {
         let unused: Vec<_> =
             self.state().retired.extract_if(.., |file| Arc::strong_count(file) == 1).collect();
         unused.iter().try_for_each(|file| {
@@ -288,18 +287,6 @@ mod tests {
         assert!(values.files().read(first).unwrap_err().lacks_descriptors());
         assert_eq!(values.files().damaged.count(), 0);
         assert_eq!(values.files().read_all(&[first, second]).unwrap(), ["first", "second"]);
-    }
-
-    #[test]
-    fn no_sync_succeeds_after_a_write_has_failed() {
-        let directory = tempfile::tempdir().unwrap();
-        let values = Values::open(Arc::new(RealFolder::new(directory.path().into())), 0, 1 << 30).unwrap();
-        std::fs::remove_dir(&directory).unwrap();
-        values.append(&vec![0; 1 << 20]);
-        values.write_if_full().unwrap_err();
-        std::fs::create_dir(&directory).unwrap();
-        values.append(b"later");
-        values.sync().unwrap_err();
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// The name of a value file. Numbers are written with 16 hexadecimal digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(in crate::engine) enum Name {
+pub enum Name {
     /// `FIRST`: all records from this address on, without gaps.
     Plain { first: u64 },
     /// `FIRST-END-GENERATION`: the records between these addresses that were in use when the cleaner wrote the file.
@@ -18,7 +18,7 @@ const UNFINISHED: &str = "new";
 
 impl Name {
     /// `None`: no value file has this name.
-    pub(super) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let numbers: Option<Vec<u64>> =
             text.split('-').map(|part| u64::from_str_radix(part, 16).ok()).collect();
         let name = match numbers.as_deref() {
@@ -30,7 +30,7 @@ impl Name {
     }
 
     /// Plain files have generation 0.
-    pub(super) fn generation(self) -> u64 {
+    pub fn generation(self) -> u64 {
         match self {
             Self::Packed { generation, .. } => generation,
             Self::Plain { .. } | Self::Unfinished => 0,

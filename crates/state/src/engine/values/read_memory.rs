@@ -4,8 +4,10 @@
 //! here before it reads one.
 
 use std::cell::RefCell;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
+
+use crate::mutex::locked;
 
 /// A read reserves nothing until it needs more than this.
 const UNCOUNTED_BYTES_MAX: usize = 1 << 20;
@@ -72,18 +74,14 @@ impl ReadMemory {
 
     /// While the process is short of memory, only one large read runs at a time.
     pub fn set_short(&self, is_short: bool) {
-        if std::mem::replace(&mut self.reserved().is_short, is_short) != is_short {
+        if std::mem::replace(&mut locked(&self.reserved).is_short, is_short) != is_short {
             self.released.notify_all();
         }
     }
 
-    fn reserved(&self) -> MutexGuard<'_, Reserved> {
-        self.reserved.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn reserve(&self, bytes: usize) -> (Instant, usize) {
-        let _first = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut reserved = self.reserved();
+        let _first = locked(&self.queue);
+        let mut reserved = locked(&self.reserved);
         loop {
             let bytes_max = if reserved.is_short { 0 } else { self.bytes_max };
             let (now, all) = (Instant::now(), &mut reserved.all);
@@ -107,7 +105,7 @@ impl ReadMemory {
 impl Drop for ReadShare {
     fn drop(&mut self) {
         if let Some(own) = self.reserved {
-            self.memory.reserved().all.retain(|other| *other != own);
+            locked(&self.memory.reserved).all.retain(|other| *other != own);
             self.memory.released.notify_all();
         }
     }

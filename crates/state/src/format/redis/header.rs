@@ -9,7 +9,7 @@ use std::ops::Range;
 use bytes::{Buf, BufMut, Bytes};
 
 use super::codec::{put_bytes, put_each, take_bytes, take_count, take_each, take_u64};
-use super::kind::{HEADER_BYTES, Kind, Layout, Type, needs_large_writes, parse_header};
+use super::kind::{HEADER_BYTES, Kind, Layout, Type, is_unlimited, parse_header};
 
 pub(crate) const LEN_END: usize = HEADER_BYTES + size_of::<u64>();
 const DUE_END: usize = LEN_END + size_of::<u64>();
@@ -113,7 +113,7 @@ pub struct ListHeader {
 
 impl ListHeader {
     pub fn decode(value: &Bytes) -> Option<Self> {
-        let (rest, has_holes) = (&mut value.slice_ref(value.get(DUE_END..)?), needs_large_writes(value));
+        let (rest, has_holes) = (&mut value.slice_ref(value.get(DUE_END..)?), is_unlimited(value));
         let positions = |rest: &mut Bytes| Some(take_u64(rest)?..take_u64(rest)?);
         let runs = take_each(rest, |rest| match has_holes {
             true => Some(Run { positions: positions(rest)?, len: take_count(rest).unwrap_or(0) }),
@@ -211,7 +211,7 @@ impl StreamRemovals {
             let (group, name) = (take_u64(rest)?, take_bytes(rest)?);
             Some(DeletedConsumer { group, name, mark: take_bytes(rest)?, next: take_bytes(rest)? })
         };
-        let deleted = if needs_large_writes(value) { take_each(rest, consumer) } else { Some(Vec::new()) };
+        let deleted = if is_unlimited(value) { take_each(rest, consumer) } else { Some(Vec::new()) };
         Some(Self { garbage, deleted })
     }
 }

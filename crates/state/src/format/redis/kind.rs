@@ -2,8 +2,6 @@
 //!
 //! The type is a reserved prefix. A field in each row would change every format for one kind of client.
 
-use crate::model::level::{LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES};
-
 /// The type of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -41,27 +39,6 @@ pub enum Layout {
     Extended,
     /// Like `Extended`, for a sorted set with long members, a list with holes, or a stream with deleted consumers.
     Unlimited,
-}
-
-/// The forms in which a key may be written. Each includes those before it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Forms {
-    /// One value, whatever its size.
-    Inline,
-    Rows,
-    /// Also [`Layout::Unlimited`]. Hashes with a long value get rows early.
-    All,
-}
-
-impl Forms {
-    /// Those that all servers of a cluster at this feature level know.
-    pub fn at_level(level: u8) -> Self {
-        match level {
-            LEVEL_OF_LARGE_WRITES.. => Self::All,
-            LEVEL_OF_ELEMENTS..LEVEL_OF_LARGE_WRITES => Self::Rows,
-            _ => Self::Inline,
-        }
-    }
 }
 
 impl Layout {
@@ -105,13 +82,8 @@ pub(crate) fn parse_any_header(value: &[u8]) -> Option<(Type, bool)> {
     HEADERS.iter().find(|(known, ..)| known.starts_with(name)).map(|(_, kind, _)| (*kind, *layout != b'1'))
 }
 
-/// Whether only clusters at `LEVEL_OF_QUEUES` can store this value.
-pub fn needs_queues(value: &[u8]) -> bool {
-    matches!(parse_header(value), Some((Type::List, _) | (_, Layout::Extended | Layout::Unlimited)))
-}
-
-/// Whether only clusters at `LEVEL_OF_LARGE_WRITES` can store this value.
-pub fn needs_large_writes(value: &[u8]) -> bool {
+/// Whether a value has [`Layout::Unlimited`].
+pub fn is_unlimited(value: &[u8]) -> bool {
     matches!(parse_header(value), Some((_, Layout::Unlimited)))
 }
 

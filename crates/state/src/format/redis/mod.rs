@@ -15,6 +15,10 @@ pub mod score;
 /// The maps of the databases from 1 on have this name, and the number. Database 0 is the default map.
 pub const DATABASE_PREFIX: &str = "redis-";
 
+/// The keys of the replicated records with the settings `notify-keyspace-events` and `maxmemory`.
+pub const NOTIFY_KEY: &[u8] = b"redis/notify-keyspace-events";
+pub const MAXMEMORY_KEY: &[u8] = b"redis/maxmemory";
+
 /// The first byte of a row's name, which says what the row holds.
 pub mod row {
     /// All types: a field, member, item or entry.

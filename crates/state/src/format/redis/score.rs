@@ -5,8 +5,7 @@ use bytes::{Buf, Bytes};
 /// The size of an encoded score.
 pub const SCORE_BYTES: usize = size_of::<u64>();
 
-/// The longest member of a sorted set that can be part of a row's name, in bytes. It is the limit for
-/// `encode_collection`, and in clusters below feature level 15.
+/// The longest member of a sorted set that can be part of a row's name, in bytes.
 pub const SORTED_MEMBER_BYTES_MAX: usize = 16 << 10;
 
 /// Sorts after the positions of all members.

@@ -18,8 +18,8 @@ pub(crate) fn name(client_key: &[u8]) -> Bytes {
     key(NAMES, &[client_key])
 }
 
-/// The client's key, from [`current`] or [`name`].
-pub(crate) fn client_key(row_key: &Bytes) -> Bytes {
+/// The client's key, from `current` or `name`.
+pub fn client_key(row_key: &Bytes) -> Bytes {
     row_key.slice(1..)
 }
 
@@ -29,7 +29,7 @@ pub(crate) fn current_key(row_key: &[u8]) -> Option<&[u8]> {
 }
 
 /// The client's key, if this is the row of a deleted version.
-pub(crate) fn deleted_key(row_key: &[u8]) -> Option<Bytes> {
+pub fn deleted_key(row_key: &[u8]) -> Option<Bytes> {
     row_key.starts_with(&[DELETED]).then(|| decode_deleted(row_key).ok()).flatten().map(|(key, _)| key)
 }
 

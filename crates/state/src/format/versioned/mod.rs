@@ -1,7 +1,7 @@
 //! The encodings of the versioned map: requests, results and rows.
 
 mod answer;
-pub(crate) mod key;
+pub mod key;
 mod level9;
 mod position;
 mod request;
@@ -15,7 +15,7 @@ pub(crate) use self::level9::{OldChange, OldDeletion, put_old_version};
 pub(crate) use self::position::{decode_position_row, put_position};
 pub(super) use self::request::{decode_write, put_write};
 pub(crate) use self::row::check_row;
-pub(crate) use self::version::{Holder, Values};
+pub use self::version::{Holder, Values};
 use super::{DecodeError, Decoder, put_varint};
 
 /// Writes a signed number as the varint of its two's complement. Negative numbers are rare.

@@ -29,7 +29,7 @@ const BULK: u8 = 4;
 
 /// How values are written.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Values {
+pub enum Values {
     AsStored,
     /// Only their sizes, which are the same on all servers.
     Omitted,
@@ -201,14 +201,14 @@ impl Decoder {
 
 /// A row that can hold a value which is, or could be, in a value file. Each value has one such row: that of its version
 /// while it is current, and then that of the change that replaced it, or that of the deleted version.
-pub(crate) enum Holder {
+pub enum Holder {
     Version(Version),
     Change(Change),
 }
 
 impl Holder {
     /// `None`: the row is of another kind.
-    pub(crate) fn decode(key: &[u8], row: Bytes) -> Result<Option<Self>, DecodeError> {
+    pub fn decode(key: &[u8], row: Bytes) -> Result<Option<Self>, DecodeError> {
         match (key.first(), row.first()) {
             (Some(&CURRENT), Some(&VERSION_TAG)) | (Some(&DELETED), _) => {
                 Version::decode(row).map(Self::Version).map(Some)
@@ -218,7 +218,7 @@ impl Holder {
         }
     }
 
-    pub(crate) fn value(&self) -> Option<&Value> {
+    pub fn value(&self) -> Option<&Value> {
         match self {
             Self::Version(version)
             | Self::Change(Change { effect: Effect::Put { previous: Some(version), .. }, .. }) => {
@@ -228,7 +228,7 @@ impl Holder {
         }
     }
 
-    pub(crate) fn value_mut(&mut self) -> Option<&mut Value> {
+    pub fn value_mut(&mut self) -> Option<&mut Value> {
         match self {
             Self::Version(version)
             | Self::Change(Change { effect: Effect::Put { previous: Some(version), .. }, .. }) => {
@@ -239,7 +239,7 @@ impl Holder {
     }
 
     /// Omits the new value of a change if it is large, since another row holds it.
-    pub(crate) fn omit_copy(&mut self) {
+    pub fn omit_copy(&mut self) {
         if let Self::Change(Change { effect: Effect::Put { value, .. }, .. }) = self
             && let Ok(bytes) = u32::try_from(value.len())
             && value.len() >= FILED_BYTES_MIN
@@ -256,7 +256,7 @@ impl Holder {
         !has_filed_copy && !is_old && self.value().and_then(Value::address).is_none()
     }
 
-    pub(crate) fn encode(&self) -> Bytes {
+    pub fn encode(&self) -> Bytes {
         let mut row = BytesMut::with_capacity(match self {
             Self::Version(version) => version.bytes_max(),
             Self::Change(change) => change.bytes_max(),

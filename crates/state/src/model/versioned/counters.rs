@@ -44,7 +44,7 @@ pub(crate) struct Counters {
     pub(crate) first_sweep: Option<Position>,
     /// No change of feature level 9 is stored before this position; `None`: none at all.
     pub(crate) old_rows_from: Option<Position>,
-    /// The log time of the last [outage](crate::live::Body::Outage) that ended with leases; 0 if there was none.
+    /// The log time of the last [outage](crate::Body::Outage) that ended with leases; 0 if there was none.
     pub(crate) outage_ms: u64,
 }
 

@@ -6,4 +6,4 @@ pub(crate) mod answer;
 pub(crate) mod counters;
 pub(crate) mod lease;
 pub(crate) mod request;
-pub(crate) mod version;
+pub mod version;

@@ -57,7 +57,7 @@ pub struct KeyValue {
 
 /// A value in a row.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Value {
+pub enum Value {
     Inline(Bytes),
     Filed(Address),
     /// The new value of a change that came with a snapshot: the row that holds its version has it. Also a value that a
@@ -75,7 +75,7 @@ impl Value {
         }
     }
 
-    pub(crate) fn address(&self) -> Option<Address> {
+    pub fn address(&self) -> Option<Address> {
         if let Self::Filed(address) = self { Some(*address) } else { None }
     }
 
@@ -92,7 +92,7 @@ impl Value {
 
 /// The stored state of a key after a put.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Version {
+pub struct Version {
     pub(crate) created: Position,
     pub(crate) written: Position,
     pub(crate) number: i64,
@@ -150,14 +150,14 @@ impl Version {
 
 /// A row of the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Change {
+pub struct Change {
     pub(crate) log_time_ms: u64,
-    pub(crate) effect: Effect,
+    pub effect: Effect,
 }
 
 /// What a change did. It needs no earlier change, so history can be dropped from its start without reading it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Effect {
+pub enum Effect {
     /// The rest of the new version follows from the previous one.
     Put {
         key: Bytes,
@@ -172,7 +172,7 @@ pub(crate) enum Effect {
 
 /// The deletion of many keys, as one change.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Bulk {
+pub struct Bulk {
     pub(crate) range: KeyRange,
     /// Only the keys of this lease.
     pub(crate) lease: Option<i64>,

@@ -112,7 +112,6 @@ impl<E: Engine> View<E> {
 
     /// Like [`Self::select`], but `visit` also gets the length of each value. Once the keys and values so far have
     /// `read_bytes`, further values may be left empty.
-    #[doc(hidden)]
     pub fn measure(
         &self,
         query: Query,
@@ -166,7 +165,6 @@ impl<E: Engine> View<E> {
 
 impl<E: Engine> Selection<E> {
     /// The memory for the keys that it has sorted.
-    #[doc(hidden)]
     pub fn sorted_bytes(&self) -> usize {
         self.sorted.iter().flat_map(|keys| &keys[..]).map(|key| size_of_val(key) + key.len()).sum()
     }
@@ -180,7 +178,6 @@ impl<E: Engine> Selection<E> {
     }
 
     /// Like [`Self::rows`], without the first `skipped` keys.
-    #[doc(hidden)]
     pub fn rows_after(&self, skipped: usize) -> Result<Rows, StateError> {
         if let Some(versions) = self.tail.after(skipped) {
             return Ok(Box::new(self.view.with_values(versions.into_iter().map(Ok))));

@@ -175,7 +175,6 @@ impl<E: Engine> View<E> {
     }
 
     /// The cluster time up to which the last election spares a lease, if that expires before.
-    #[doc(hidden)]
     pub fn lease_spared_until_ms(&self, id: i64) -> Result<Option<u64>, StateError> {
         let row = self.snapshot.get(&row_key::lease(id))?.map(LeaseRow::decode).transpose()?;
         Ok(row.and_then(|lease| self.counters.extension_ms(lease)).map(|ms| self.offset.cluster_time_ms(ms)))

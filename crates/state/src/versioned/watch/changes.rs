@@ -27,7 +27,6 @@ impl<E: Engine> View<E> {
 
     /// Whether the compacted revision has deleted or replaced so much that it is worth giving up its changes. Only a
     /// watch that starts at that revision can read them.
-    #[doc(hidden)]
     pub fn keeps_much_for_compacted(&self) -> Result<bool, StateError> {
         const MUCH_BYTES: usize = 1 << 20;
         let revision = self.compacted();

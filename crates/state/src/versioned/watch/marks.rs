@@ -1,8 +1,12 @@
-//! Lets each of many watchers read only its own changes.
+//! Lets each of many watchers read only its own changes. One reader [compares](View::compare) each new change with the
+//! keys of all watchers, and marks it for those that it concerns.
 //!
-//! One reader [compares](View::compare) each new change with the keys of all watchers, and marks its position
-//! for those that it concerns. Otherwise every watcher would read every change, and the more they lag, the more each
-//! event would cost.
+//! **Invariant:** up to the last compared revision, each unread change of a watcher's keys is marked: either by its
+//! position, or as part of a range of revisions that the watcher reads whole.
+//!
+//! For example, of the revisions 1 to 1,000, only 40 and 900 change a watcher's key. The watcher gets two positions,
+//! and reads two changes instead of 1,000. A 65th position would replace all positions by the range from the first to
+//! the last.
 
 use std::ops::Range;
 
@@ -21,28 +25,28 @@ const POSITIONS_MAX: usize = 64;
 /// Where the unread changes of one watcher are, among the compared revisions.
 #[derive(Clone, Debug, Default)]
 pub struct Marks {
-    /// Revisions in which any change may concern the watcher.
+    /// The watcher must read all changes of these revisions.
     unsure: Range<i64>,
-    /// Its changes after those, in order.
+    /// The watcher's changes after `unsure`, in order.
     positions: Vec<Position>,
 }
 
 /// The result of [`View::compare`].
 #[derive(Clone, Debug)]
 pub struct Compared {
-    /// The last revision that is dealt with.
+    /// The last revision that was compared or left out.
     pub through: i64,
-    /// Revisions that were left out, which must be [marked](Marks::add_revisions) for all watchers.
+    /// These revisions were not compared. The caller must [mark](Marks::add_revisions) them for all watchers.
     pub left_out: Range<i64>,
 }
 
 impl Marks {
-    /// For a watcher that joins when the revisions up to `compared` are dealt with.
+    /// Marks all revisions up to `compared`, because they were compared before this watcher joined.
     pub fn new(compared: i64) -> Self {
         Self { unsure: 0..compared + 1, positions: Vec::new() }
     }
 
-    /// Marks a change, which is later than those before.
+    /// Marks one change. It must come after all earlier marks.
     pub fn add(&mut self, position: Position) {
         if self.positions.len() == POSITIONS_MAX {
             self.add_revisions(position.revision..position.revision + 1);
@@ -51,7 +55,7 @@ impl Marks {
         }
     }
 
-    /// Marks all changes of these revisions, which are not before the last mark.
+    /// Marks all changes from the first mark to the end of `revisions`, which must not begin before the last mark.
     pub fn add_revisions(&mut self, revisions: Range<i64>) {
         self.unsure = self.first().unwrap_or(revisions.start)..revisions.end;
         self.positions.clear();
@@ -63,7 +67,7 @@ impl Marks {
         self.positions.retain(|position| position.revision >= watcher.next);
     }
 
-    /// Moves the watcher to its first mark, and returns what it reads from there. `through` must be compared.
+    /// Moves the watcher to its first mark, and returns what it reads next. `through` must be a compared revision.
     pub fn skip(&mut self, watcher: &mut Watcher, through: i64) -> Span {
         self.remove_read(watcher);
         watcher.next = watcher.next.max(self.first().unwrap_or(i64::MAX).min(through + 1));
@@ -74,14 +78,13 @@ impl Marks {
     }
 
     /// The first revision that is marked.
-    #[doc(hidden)]
     pub fn first(&self) -> Option<i64> {
         self.unsure.clone().next().or(self.positions.first().map(|position| position.revision))
     }
 }
 
 impl<E: Engine> View<E> {
-    /// Like [`Self::compare`], but leaves out the revisions from one with a deletion of many keys on.
+    /// Like [`Self::compare`], but visits only single keys. From the first bulk deletion on, it leaves all revisions out.
     pub fn compare_changes(
         &self,
         compared: i64,
@@ -97,8 +100,9 @@ impl<E: Engine> View<E> {
         Ok(Compared { through, left_out: first_bulk.map_or(left_out, |revision| revision..through + 1) })
     }
 
-    /// Calls `visit` with the keys of each change after the revision `compared`. Stops after the revision in which it
-    /// has read `bytes_max`. Leaves out what is no longer kept, and the rest of a revision that exceeds `bytes_max` again.
+    /// Calls `visit` with the keys of each change after the revision `compared`. After `bytes_max`, it stops at the end
+    /// of the revision. After twice that, it stops at once and leaves that revision out. It also leaves out the
+    /// revisions that are no longer kept.
     pub fn compare(
         &self,
         compared: i64,

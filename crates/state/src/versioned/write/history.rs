@@ -15,9 +15,9 @@ use crate::model::level::LEVEL_OF_FULL_PURGES;
 use crate::model::versioned::answer::{Outcome, Rejection};
 use crate::model::versioned::version::{Change, Position};
 
-/// Small entries take turns, and remove this many compacted changes each. Finding the first of them costs as much as
-/// dozens more. A constant of the format.
-const REMOVED_PER_TURN: usize = 128;
+/// Only some small entries remove compacted changes, and then this many at once. Finding the first of them costs as much
+/// as dozens more. A constant of the format.
+const REMOVED_PER_BATCH: usize = 128;
 
 /// How many are removed by an entry that exists for this purpose: a purge, or one that changes nothing else, as an idle
 /// leader proposes them. A constant of the format.
@@ -25,11 +25,11 @@ const REMOVED_ON_PURPOSE: usize = 1024;
 
 /// How many compacted changes the entry at `index` removes, if it has changed this many rows. On average, they are as
 /// many as these rows. That is faster than the history grows, and adds little to the work for each write. The index
-/// decides whose turn it is, so that all servers agree.
+/// decides which entry removes them, so that all servers agree.
 fn removed_max(index: LogIndex, rows: usize) -> usize {
     match rows {
         0 => REMOVED_ON_PURPOSE,
-        _ if index.0 % (REMOVED_PER_TURN as u64) < rows as u64 => rows.max(REMOVED_PER_TURN),
+        _ if index.0 % (REMOVED_PER_BATCH as u64) < rows as u64 => rows.max(REMOVED_PER_BATCH),
         _ => 0,
     }
 }

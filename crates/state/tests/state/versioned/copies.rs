@@ -2,7 +2,8 @@
 
 use raftmap_raft::Payload;
 use raftmap_state::versioned::{Import, Operation, Page, REVISION_GAP, Rejection, Request, Span, Watcher};
-use raftmap_state::{DiskEngine, DiskOptions, Engine, MemoryEngine, MemoryIngest, OfNewCluster};
+use raftmap_state::{Engine, MemoryEngine, MemoryIngest, OfNewCluster};
+use raftmap_state_disk::{DiskEngine, DiskOptions};
 
 use super::{Store, all, delete, grant, keeping, key_value, leased, nth_key, put, range, read_all, txn};
 use crate::common::{Server, at, content_digest, open, write};

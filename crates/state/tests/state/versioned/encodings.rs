@@ -1,12 +1,11 @@
 //! The bytes of commands, results and rows. Servers of all versions must agree on them.
 
 use raftmap_raft::LogIndex;
-use raftmap_state::live::Command;
 use raftmap_state::versioned::{
     Answer, Import, Keys, NESTING_MAX, Operand, Operation, Outcome, Put, Rejection, Relation, Request, Txn,
     TxnOutcome,
 };
-use raftmap_state::{DecodeError, LEVEL_OF_VERSIONS, decode_result, encode_result};
+use raftmap_state::{Command, DecodeError, LEVEL_OF_VERSIONS, decode_result, encode_result};
 
 use super::{Store, compare, delete, grant, keeping, key_value, leased, put, range, txn};
 use crate::common::{at, bytes, write};

@@ -1,8 +1,7 @@
 //! The rows of feature level 9: their removal, and the rise to level 10.
 
-use raftmap_state::LEVEL;
-use raftmap_state::live::Body;
 use raftmap_state::versioned::{GRACE_MS, Import, Operation, Page, Rejection, Request, Span, Watcher};
+use raftmap_state::{Body, LEVEL};
 
 use super::{OLD_CHANGES, Store, all, delete, grant, key_value, leased, nth_key, put, range};
 use crate::common::timeless;

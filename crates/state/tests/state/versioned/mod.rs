@@ -12,12 +12,11 @@ mod values;
 mod writes;
 
 use bytes::Bytes;
-use raftmap_state::live::Body;
 use raftmap_state::versioned::{
     Answer, Compare, Event, KeyValue, Keys, Operand, Operation, Outcome, Page, Position, Put, Rejection,
     Relation, Request, Span, Txn, View, Watcher, Write,
 };
-use raftmap_state::{Engine, KeyRange, LEVEL, MemoryEngine, Row, Snapshot, WriteRequest};
+use raftmap_state::{Body, Engine, KeyRange, LEVEL, MemoryEngine, Row, Snapshot, WriteRequest};
 
 use crate::common::{Server, at, bytes, timeless, write};
 

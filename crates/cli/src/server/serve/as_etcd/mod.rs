@@ -12,13 +12,13 @@ use std::thread;
 use std::time::Duration;
 
 use clap::Args;
-use raftmap::front::ClientPortConfig;
-use raftmap::node::{Node, NodeConfig, NodeOptions, StartFailure};
-use raftmap::observe::http::upkeep;
-use raftmap::observe::{copy_lines_to, write_last_line};
 use raftmap_etcd::program::{
     Invocation, LogOutput, Logs, Ports, PrepareError, Prepared, Rotation, Settings, Stopped,
 };
+use raftmap_node::front::ClientPortConfig;
+use raftmap_node::node::{Node, NodeConfig, NodeOptions, StartFailure};
+use raftmap_node::observe::http::upkeep;
+use raftmap_node::observe::{copy_lines_to, write_last_line};
 use rustix::stdio::{dup2_stderr, stderr, stdout};
 use serde_json::json;
 

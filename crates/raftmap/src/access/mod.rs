@@ -1,6 +1,0 @@
-//! Authentication and authorization: certificates, users, and the files that define them.
-
-#[doc(hidden)]
-pub mod renewed;
-pub mod tls;
-pub mod users;

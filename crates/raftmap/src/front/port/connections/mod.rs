@@ -1,7 +1,0 @@
-//! Admits connections.
-//!
-//! `accept` checks the `connection_limit`, waits for a turn among the TLS `handshakes`, and identifies the caller.
-
-pub(crate) mod accept;
-pub(crate) mod connection_limit;
-mod handshakes;
