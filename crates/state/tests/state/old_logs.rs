@@ -1,8 +1,8 @@
 //! Logs of the feature levels that no program writes any more. A server can still find one on its disk, and must reach
 //! the same state as the servers that applied it then.
 //!
-//! The simulator wrote them with the code of 0.5.0's leaders. For each entry, a file has its term (8 bytes), its kind (1),
-//! the length of its payload (4), the payload, and the running digest after it (16). Numbers are little-endian.
+//! The simulator wrote each of them with all servers at one level. For each entry, a file has its term (8 bytes), its
+//! kind (1), the length of its payload (4), the payload, and the running digest after it (16). Numbers are little-endian.
 
 use std::fs;
 use std::path::Path;
