@@ -348,7 +348,7 @@ async fn read_permit<'a>(
     Ok(permit.expect("the semaphore is never closed"))
 }
 
-/// A write that has waited in vain for a turn is not sent again with less time than this.
+/// A write that has timed out waiting for a turn is not sent again with less time than this.
 const HELD_MARGIN: Duration = Duration::from_millis(500);
 
 /// The attempts of one call. Each sends the request to one server.

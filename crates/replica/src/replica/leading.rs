@@ -158,6 +158,7 @@ impl Replica {
         if let Some(level) = self.next_level() {
             return Some(LeaderTask::Propose(Body::RaiseLevel(level)));
         }
+        // The remaining tasks need the minimum level.
         self.check_level(LEVEL_FIRST).ok()?;
         if let Some(identity) = self.missing_identity() {
             // An earlier leader's identity may be in the log.

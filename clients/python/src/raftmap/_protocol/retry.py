@@ -109,7 +109,7 @@ class History:
     def record(self, failed: Failed, servers: Collection[str] = ()) -> Next:
         """Takes in a failed attempt. `servers` are all that could be asked."""
         self._attempts += 1
-        # A write that has waited for a turn in vain starts at the end of the server's queue again.
+        # A write that has timed out waiting for a turn starts at the end of the server's queue again.
         if failed.code == "DEADLINE" or failed.waited_for_turn:
             self.time_factor = min(2 * self.time_factor, TIME_FACTOR_MAX)
         self.maybe_applied |= failed.maybe_applied and self.is_write
