@@ -15,16 +15,16 @@ from kubelet import Kubelet, is_ready
 STATEFUL_SET = "/apis/apps/v1/namespaces/raftmap/statefulsets/raftmap"
 
 
-def read_blocks() -> dict[str, list[str]]:
+def read_blocks(page: str) -> dict[str, list[str]]:
     """The page's blocks of commands, by heading."""
-    _, *parts = re.split(r"^#{2,} (.*)$", (REPOSITORY / "docs/deploy-kubernetes.md").read_text(), flags=re.M)
+    _, *parts = re.split(r"^#{2,} (.*)$", (REPOSITORY / page).read_text(), flags=re.M)
     return {
         heading: [textwrap.dedent(block) for block in re.findall(r"```sh\n(.*?)```", text, re.S)]
         for heading, text in zip(parts[::2], parts[1::2], strict=True)
     }
 
 
-BLOCKS = read_blocks()
+BLOCKS = read_blocks("CHANGELOG.md") | read_blocks("docs/deploy-kubernetes.md")
 
 
 class Installation:

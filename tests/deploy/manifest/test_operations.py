@@ -97,12 +97,12 @@ def test_an_old_installation_of_five_servers_outlasts_an_upgrade_and_an_uninstal
     ids = server_ids(shop)
 
     with shop.rolling_restart():
-        shop.follow("Upgrade from 0.3.0 or older", 1)
+        shop.follow("Upgrade on Kubernetes", 1)
         assert "set the count in your kustomization.yaml to 5" in shop.refusal(f"kubectl apply -f {MANIFEST}")
         assert "could lose its majority" in shop.refusal("kubectl apply -k my-raftmap")
         shop.run(f"kubectl apply --force -f {MANIFEST}", exit_code=1)
         shop.set("count: 3", "count: 5")
-        assert "rejoined=true" in shop.follow("Upgrade from 0.3.0 or older", 2, exit_code=1)
+        assert "rejoined=true" in shop.follow("Upgrade on Kubernetes", 2, exit_code=1)
         shop.follow("Upgrade or restart", 1)
     shop.run("kubectl apply -k my-raftmap --prune --all")
 
@@ -131,7 +131,7 @@ def test_an_old_installation_on_two_nodes_keeps_its_majority(shop: Installation)
     shop.kubelet.add_nodes("b")
     shop.run("kubectl -n raftmap scale statefulset raftmap --replicas 3")
     shop.wait_for_pods(3)
-    shop.follow("Upgrade from 0.3.0 or older", 1)
+    shop.follow("Upgrade on Kubernetes", 1)
     with shop.rolling_restart():
         shop.apply()
         assert shop.wait_for_lack_of_nodes() == "raftmap-1"
