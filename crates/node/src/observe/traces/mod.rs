@@ -17,7 +17,10 @@
 //! Requests never wait for the collector. Spans are queued; if the queue is full, they are dropped and counted.
 //!
 //! Digests and retries ignore the trace context. Snapshots produce no spans, nor do entries that are applied again
-//! after a restart. The OpenTelemetry libraries are not used, because they add a second gRPC implementation.
+//! after a restart.
+//!
+//! `opentelemetry-otlp` is not used: it reports success for spans that a collector has rejected, and sends the headers
+//! that the process's environment names, which may be meant for another collector.
 //!
 //! The root span has the attribute `raftmap.request_id`, and the error if the request has failed. The spans of a log entry
 //! have `raftmap.index` and `raftmap.term`. `service.instance.id` contains the IDs of the cluster and the server. A traced
