@@ -401,14 +401,14 @@ mod tests {
         .unwrap();
         assert_eq!(users.count(), 2);
         let rights = users.rights_of("till-1").unwrap();
-        assert!(rights.read().contains(b"prices/7"));
-        assert!(!rights.write().contains(b"prices/7"));
-        assert!(rights.write().contains(&[0, 0xff, 3]));
+        assert!(rights.in_map(&MapName::default()).read().contains(b"prices/7"));
+        assert!(!rights.in_map(&MapName::default()).write().contains(b"prices/7"));
+        assert!(rights.in_map(&MapName::default()).write().contains(&[0, 0xff, 3]));
         assert!(!rights.admin());
         assert_eq!(users.rights_of_token("till-1", &token.hash()), Some(rights));
         assert_eq!(users.rights_of_token("nobody", &token.hash()), None);
         assert_eq!(users.rights_of_token("till-1", &Token::generate("till-1").unwrap().hash()), None);
-        assert!(!users.rights_of("nobody").unwrap().read().contains(b"x"));
+        assert!(!users.rights_of("nobody").unwrap().in_map(&MapName::default()).read().contains(b"x"));
         assert!(users.rights_of("unknown").is_none());
     }
 
@@ -492,7 +492,11 @@ mod tests {
             fs::write(file.path(), &saved).unwrap();
             let users = Users::load(file.path()).unwrap();
             let rights = users.rights_of_token("ann", &token.hash()).unwrap();
-            assert!(rights.read().contains(b"orders/7") && !rights.read().contains(b"prices/7"), "{saved:?}");
+            assert!(
+                rights.in_map(&MapName::default()).read().contains(b"orders/7")
+                    && !rights.in_map(&MapName::default()).read().contains(b"prices/7"),
+                "{saved:?}"
+            );
             assert_eq!(users.fingerprint, fingerprint(&saved), "as `sha256sum` prints it");
         }
         for emptied in [&b""[..], b"\xff\xfe", b"\xfe\xff", "\u{feff}".as_bytes(), b"\r\r"] {

@@ -104,16 +104,6 @@ impl Rights {
         &self.etcd
     }
 
-    /// The keys of the default map that may be read.
-    pub fn read(&self) -> &Prefixes {
-        &self.default.read
-    }
-
-    /// The keys of the default map that may be written.
-    pub fn write(&self) -> &Prefixes {
-        &self.default.write
-    }
-
     /// Whether the user may change the cluster and take backups.
     pub fn admin(&self) -> bool {
         self.admin
@@ -130,54 +120,6 @@ impl Rights {
             return Ok(());
         }
         Err(Failure::not_applied(Code::Denied, "this user has no write permission"))
-    }
-
-    /// [`MapRights::check_get`] for the default map.
-    ///
-    /// # Errors
-    /// Fails with [`Code::Denied`] if the user lacks the right.
-    pub fn check_get(&self, get: &Get) -> Result<(), Failure> {
-        self.default.check_get(get)
-    }
-
-    /// [`MapRights::check_scan`] for the default map.
-    ///
-    /// # Errors
-    /// Fails with [`Code::Denied`] if the user lacks the right.
-    pub fn check_scan(&self, scan: &Scan) -> Result<(), Failure> {
-        self.default.check_scan(scan)
-    }
-
-    /// [`MapRights::check_watch`] for the default map.
-    ///
-    /// # Errors
-    /// Fails with [`Code::Denied`] if the user lacks the right.
-    pub fn check_watch(&self, ranges: &[KeyRange]) -> Result<(), Failure> {
-        self.default.check_watch(ranges)
-    }
-
-    /// [`MapRights::check_put`] for the default map.
-    ///
-    /// # Errors
-    /// Fails with [`Code::Denied`] if the user lacks the right.
-    pub fn check_put(&self, put: &Put) -> Result<(), Failure> {
-        self.default.check_put(put)
-    }
-
-    /// [`MapRights::check_delete`] for the default map.
-    ///
-    /// # Errors
-    /// Fails with [`Code::Denied`] if the user lacks the right.
-    pub fn check_delete(&self, delete: &Delete) -> Result<(), Failure> {
-        self.default.check_delete(delete)
-    }
-
-    /// [`MapRights::check_txn`] for the default map.
-    ///
-    /// # Errors
-    /// Fails with [`Code::Denied`] if the user lacks the right.
-    pub fn check_txn(&self, txn: &Txn) -> Result<(), Failure> {
-        self.default.check_txn(txn)
     }
 }
 
@@ -351,8 +293,8 @@ mod tests {
         Rights { default: MapRights::new(read, write), ..Rights::none() }
     }
 
-    fn shop() -> Rights {
-        of_default(prefixes(&[b"orders/", b"prices/"]), prefixes(&[b"orders/", b"inbox/"]))
+    fn shop() -> MapRights {
+        MapRights::new(prefixes(&[b"orders/", b"prices/"]), prefixes(&[b"orders/", b"inbox/"]))
     }
 
     fn key(key: &'static str) -> Bytes {
@@ -375,7 +317,7 @@ mod tests {
             "this user cannot read \"stock/7\": it can read keys that begin with \"orders/\", \"prices/\""
         );
         assert!(get("orders").is_err());
-        assert!(Rights::none().check_get(&Get { keys: vec![key("a")] }).is_err());
+        assert!(Rights::none().default.check_get(&Get { keys: vec![key("a")] }).is_err());
     }
 
     #[test]
@@ -424,9 +366,9 @@ mod tests {
     fn users_who_can_only_read_add_no_log_entries() {
         let reader = of_default(Prefixes::all(), Prefixes::default());
         let reads = Txn { then: vec![Operation::Get(key("a"))], ..Txn::default() };
-        assert!(reader.check_txn(&reads).is_err());
+        assert!(reader.default.check_txn(&reads).is_err());
         assert!(reader.check_any_write().is_err());
-        assert_eq!(Rights::all_keys().check_txn(&reads), Ok(()));
+        assert_eq!(Rights::all_keys().default.check_txn(&reads), Ok(()));
     }
 
     #[test]
@@ -441,7 +383,11 @@ mod tests {
         assert!(scan("orders/", "orders0a").is_err());
         assert!(scan("orders/", "prices0").is_err());
         let all = |start, end| {
-            Rights::all_keys().check_scan(&Scan { start: key(start), end: key(end), ..Scan::default() })
+            Rights::all_keys().default.check_scan(&Scan {
+                start: key(start),
+                end: key(end),
+                ..Scan::default()
+            })
         };
         assert_eq!(all("", ""), Ok(()));
         // No key follows those with this prefix.
@@ -451,11 +397,11 @@ mod tests {
 
     #[test]
     fn users_of_a_role_share_its_prefixes() {
-        let (role, mut user) = (shop(), Rights::none());
+        let (role, mut user) = (Rights { default: shop(), ..Rights::none() }, Rights::none());
         user.add(&role);
         assert_eq!(user, role);
-        assert!(Arc::ptr_eq(&user.read().parts[0], &role.read().parts[0]));
-        assert!(Arc::ptr_eq(&user.write().parts[0], &role.write().parts[0]));
+        assert!(Arc::ptr_eq(&user.default.read().parts[0], &role.default.read().parts[0]));
+        assert!(Arc::ptr_eq(&user.default.write().parts[0], &role.default.write().parts[0]));
     }
 
     #[test]
@@ -491,15 +437,15 @@ mod tests {
             |letter: char| (0..20).map(|n| Bytes::from(format!("{letter}{n:02}"))).collect::<Prefixes>();
         let role = |read| of_default(read, Prefixes::default());
         let mut user = Rights::none();
-        assert_eq!(user.read().to_string(), "nothing");
+        assert_eq!(user.default.read().to_string(), "nothing");
         user.add(&role(prefixes(&[b"b", b"c"])));
         user.add(&role(prefixes(&[b"c", b"a"])));
-        assert_eq!(user.read().to_string(), "keys that begin with \"a\", \"b\", \"c\"");
+        assert_eq!(user.default.read().to_string(), "keys that begin with \"a\", \"b\", \"c\"");
         user.add(&role(many('d')));
-        let message = user.read().to_string();
+        let message = user.default.read().to_string();
         assert!(message.ends_with("\"d04\" and others"), "{message}");
         user.add(&role(Prefixes::all()));
-        assert_eq!(user.read().to_string(), "every key");
+        assert_eq!(user.default.read().to_string(), "every key");
     }
 
     fn short() -> impl Strategy<Value = Vec<u8>> {
@@ -525,9 +471,9 @@ mod tests {
                 together.add(&of_default(made(role), Prefixes::default()));
             }
             let merged = made(&roles.concat());
-            prop_assert_eq!(together.read().is_empty(), merged.is_empty());
-            prop_assert_eq!(together.read().contains(&start), merged.contains(&start));
-            prop_assert_eq!(together.read().cover(&start, &end), merged.cover(&start, &end));
+            prop_assert_eq!(together.default.read().is_empty(), merged.is_empty());
+            prop_assert_eq!(together.default.read().contains(&start), merged.contains(&start));
+            prop_assert_eq!(together.default.read().cover(&start, &end), merged.cover(&start, &end));
         }
 
         #[test]

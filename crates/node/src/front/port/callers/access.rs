@@ -374,7 +374,14 @@ mod tests {
             Authentication::Anonymous,
         ] {
             let caller = caller(authentication);
-            assert!(caller.check("raftmap.v1.Map/Put", true).unwrap().write().contains(b"k"));
+            assert!(
+                caller
+                    .check("raftmap.v1.Map/Put", true)
+                    .unwrap()
+                    .in_map(&MapName::default())
+                    .write()
+                    .contains(b"k")
+            );
             assert!(caller.check("raftmap.v1.Cluster/Members", false).is_ok());
         }
     }
@@ -423,7 +430,10 @@ mod tests {
         let caller_for = |authentication| caller_with_users(Some(sender.subscribe()), authentication);
         let ann = caller_for(Authentication::Certificate(Role::Client("ann".into())));
         let rights = ann.check("raftmap.v1.Cluster/Backup", true).unwrap();
-        assert!(rights.read().contains(b"a/1") && !rights.write().contains(b"a/1"));
+        assert!(
+            rights.in_map(&MapName::default()).read().contains(b"a/1")
+                && !rights.in_map(&MapName::default()).write().contains(b"a/1")
+        );
         let bob = caller_for(Authentication::Certificate(Role::Client("bob".into())));
         assert_eq!(bob.rights().unwrap_err().code, Code::Denied);
         assert_eq!(
@@ -447,7 +457,7 @@ mod tests {
         let connection = caller_with_users(Some(sender.subscribe()), Authentication::Anonymous);
         let headers = with_token(&format!("bearer {}", token.secret_text()));
         let ann = request(&connection, GET, &headers).unwrap();
-        assert!(ann.rights().unwrap().read().contains(b"k"));
+        assert!(ann.rights().unwrap().in_map(&MapName::default()).read().contains(b"k"));
         assert_eq!(ann.to_string(), "user/ann at 127.0.0.1:1");
         assert_eq!(ann.check("raftmap.v1.Cluster/Backup", true).unwrap_err().code, Code::Denied);
 
