@@ -24,12 +24,8 @@ pub(crate) use self::folder::BackupFolder;
 pub use self::generation::{GenerationError, generation_of};
 pub use self::header::{BackupHeader, Origin, is_backup};
 pub use self::parts::BackupParts;
-pub use self::reader::{BackupReader, BackupSummary, read_file};
-pub use self::restore::{RestoreError, RestorePlan, init_with_state, restore, restore_as, restore_in};
-pub use self::{
-    reader::read_from,
-    restore::{Restored, restore_from},
-};
+pub use self::reader::{BackupReader, BackupSummary, read_from};
+pub use self::restore::{RestoreError, RestorePlan, Restored, init_with_state, restore_from};
 pub use crate::out_file::{OutFile, OutFileError};
 
 /// Size of the chunks in a file, the same as between servers. A chunk with a single large row may exceed it.

@@ -1,8 +1,6 @@
 //! Reads and verifies a backup file as its bytes arrive.
 
-use std::fs::File;
 use std::io::{self, Read};
-use std::path::Path;
 
 use bytes::{Bytes, BytesMut};
 use raftmap_raft::GroupId;
@@ -160,18 +158,6 @@ impl<I: Ingest> BackupReader<I> {
 /// Number of bytes that are read at a time.
 const READ_BYTES: usize = 1 << 20;
 
-/// Reads a file into `ingest`. `read` is called with the number of bytes after each read.
-///
-/// # Errors
-/// Fails if the file cannot be read, or is damaged or incomplete.
-pub fn read_file<I: Ingest>(
-    path: &Path,
-    ingest: I,
-    read: impl FnMut(u64),
-) -> Result<(BackupSummary, SnapshotInstall<I>), BackupError> {
-    read_from(File::open(path)?, ingest, read)
-}
-
 /// Reads the start of a file, up to its header. Also returns the bytes that it has read.
 pub(super) fn read_header(file: &mut impl Read) -> Result<(BackupHeader, io::Cursor<Vec<u8>>), BackupError> {
     let (mut reader, mut start) = (BackupReader::new(Discarded), Vec::new());
@@ -186,10 +172,10 @@ pub(super) fn read_header(file: &mut impl Read) -> Result<(BackupHeader, io::Cur
     Ok((reader.header.expect("the loop has ended"), io::Cursor::new(start)))
 }
 
-/// Like [`read_file`], for any source of bytes.
+/// Reads a file into `ingest`. `read` is called with the number of bytes after each read.
 ///
 /// # Errors
-/// Fails as [`read_file`] does.
+/// Fails if the file cannot be read, or is damaged or incomplete.
 pub fn read_from<I: Ingest>(
     mut file: impl Read,
     ingest: I,

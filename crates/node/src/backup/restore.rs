@@ -79,55 +79,6 @@ impl From<EngineError> for RestoreError {
     }
 }
 
-/// Creates the data directory of a server of a new cluster from the backup in `file`. Sessions and cluster time
-/// continue from there, and revisions in a later generation. The file is read twice, so that a damaged one creates
-/// nothing. What an interrupted restore has left in `data_dir` is replaced. `read` is called with the number of bytes
-/// after each read.
-///
-/// # Errors
-/// Fails if the file is damaged or incomplete, or if the directory cannot be created. The result is then not a data
-/// directory.
-pub fn restore(
-    file: &Path,
-    data_dir: &Path,
-    plan: RestorePlan,
-    read: impl FnMut(u64),
-) -> Result<(Identity, BackupSummary), RestoreError> {
-    restore_in(file, data_dir, plan, None, read)
-}
-
-/// Like [`restore`], with the generation in which the new revisions start ([`super::generation_of`]). It must be the
-/// same for each server, and higher than those of the backup and of other clusters that were restored from it. `None`:
-/// the next one after the backup's.
-///
-/// # Errors
-/// Fails as [`restore`] does, or if the generation is not higher than the backup's.
-pub fn restore_in(
-    file: &Path,
-    data_dir: &Path,
-    plan: RestorePlan,
-    generation: Option<u64>,
-    read: impl FnMut(u64),
-) -> Result<(Identity, BackupSummary), RestoreError> {
-    restore_as(file, data_dir, plan, generation, false, read)
-}
-
-/// Like [`restore_in`]. With `has_etcd_trust`, the server is to run in place of etcd.
-///
-/// # Errors
-/// Fails as [`restore_in`] does.
-pub fn restore_as(
-    file: &Path,
-    data_dir: &Path,
-    plan: RestorePlan,
-    generation: Option<u64>,
-    has_etcd_trust: bool,
-    read: impl FnMut(u64),
-) -> Result<(Identity, BackupSummary), RestoreError> {
-    let restored = restore_from(|| File::open(file), data_dir, plan, generation, has_etcd_trust, read)?;
-    Ok((restored.identity, restored.summary))
-}
-
 /// The result of a restore.
 pub struct Restored {
     /// That of the new server.
@@ -138,10 +89,17 @@ pub struct Restored {
     pub has_etcd_users: bool,
 }
 
-/// Like [`restore_as`]. `open` returns the bytes of the backup, and is called twice.
+/// Creates the data directory of a server of a new cluster from a backup, whose bytes `open` returns. Sessions and
+/// cluster time continue from there, and revisions in a later generation. The backup is read twice, so that a damaged
+/// one creates nothing. What an interrupted restore has left in `data_dir` is replaced. `read` is called with the number
+/// of bytes after each read. With `has_etcd_trust`, the server is to run in place of etcd.
+///
+/// The new revisions start in `generation` ([`super::generation_of`]). It must be the same for each server, and higher
+/// than those of the backup and of other clusters that were restored from it. `None`: the next one after the backup's.
 ///
 /// # Errors
-/// Fails as [`restore_in`] does.
+/// Fails if the backup is damaged or incomplete, if the generation is not higher than the backup's, or if the directory
+/// cannot be created. The result is then not a data directory.
 pub fn restore_from<R: Read>(
     open: impl Fn() -> io::Result<R>,
     data_dir: &Path,

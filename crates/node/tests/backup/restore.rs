@@ -1,11 +1,11 @@
 //! Data directories that are created from a backup.
 
-use std::fs;
+use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use raftmap_log::{Identity, Log, LogOptions, OpenError, RealDisk, Recovered};
-use raftmap_node::backup::{BackupError, RestoreError, RestorePlan, generation_of, restore, restore_in};
+use raftmap_node::backup::{BackupError, RestoreError, RestorePlan, generation_of, restore_from};
 use raftmap_node::node::{self, NodeId, cluster_id};
 use raftmap_raft::{Entry, GroupId, LogIndex, LogPosition, Membership, Payload};
 use raftmap_state::{Get, MemoryEngine, StateMachine};
@@ -20,6 +20,16 @@ fn plan(cluster: &str, id: u64) -> RestorePlan {
 
 fn open(data: &Path) -> (Log<RealDisk>, Recovered) {
     Log::open(RealDisk, data, &LogOptions::default()).unwrap()
+}
+
+fn restore(
+    file: &Path,
+    data: &Path,
+    plan: RestorePlan,
+    generation: Option<u64>,
+    read: impl FnMut(u64),
+) -> Result<Identity, RestoreError> {
+    restore_from(|| File::open(file), data, plan, generation, false, read).map(|restored| restored.identity)
 }
 
 struct Fixture {
@@ -39,7 +49,7 @@ impl Fixture {
     }
 
     fn restore(&self, name: &str, id: u64) -> Result<Identity, RestoreError> {
-        restore(&self.file, &self.data(name), plan("new", id), |_| {}).map(|(identity, _)| identity)
+        restore(&self.file, &self.data(name), plan("new", id), None, |_| {})
     }
 }
 
@@ -89,8 +99,7 @@ fn servers_restored_from_different_files_do_not_form_a_cluster() {
 fn servers_restored_in_different_generations_do_not_form_a_cluster() {
     let fixture = Fixture::new();
     let restored = |name: &str, id, generation| {
-        restore_in(&fixture.file, &fixture.data(name), plan("new", id), generation, |_| {})
-            .map(|(identity, _)| identity)
+        restore(&fixture.file, &fixture.data(name), plan("new", id), generation, |_| {})
     };
     let next = restored("1", 1, None).unwrap();
     assert_eq!(restored("2", 2, Some(1)).unwrap().founding_hash(), next.founding_hash());
@@ -146,7 +155,7 @@ fn a_damaged_file_creates_nothing() {
 fn a_file_that_changes_during_the_restore_creates_no_data_directory() {
     let fixture = Fixture::new();
     let mut read_bytes = 0;
-    let result = restore(&fixture.file, &fixture.data("data"), plan("new", 1), |bytes| {
+    let result = restore(&fixture.file, &fixture.data("data"), plan("new", 1), None, |bytes| {
         read_bytes += bytes;
         if read_bytes == file().len() as u64 {
             let mut bytes = file();
@@ -187,8 +196,9 @@ fn the_old_name_an_unknown_server_and_an_existing_directory_are_refused() {
     let snapshot = machine.reader().snapshot().unwrap();
     let parts = raftmap_node::backup::BackupParts::new(&header, &snapshot).map(Result::unwrap);
     fs::write(&fixture.file, parts.collect::<Vec<_>>().concat()).unwrap();
-    let restored =
-        |name: &str, id| restore(&fixture.file, &fixture.data("data"), plan(name, id), |_| {}).map(drop);
+    let restored = |name: &str, id| {
+        restore(&fixture.file, &fixture.data("data"), plan(name, id), None, |_| {}).map(drop)
+    };
     assert!(matches!(restored("old", 1), Err(RestoreError::SameCluster(_))));
     assert!(matches!(restored("new", 4), Err(RestoreError::Init(_))));
     assert!(!fixture.data("data").exists());
