@@ -194,7 +194,7 @@ impl Survey {
         (Self { view: combine(&answers, silent), ..this }, unasked(&answers, &asked))
     }
 
-    /// Like [`summaries`], at the addresses at which the members have responded.
+    /// Requests the summary of each member that has responded, at the address at which it has.
     pub async fn summaries(&self) -> BTreeMap<NodeId, SummaryResponse> {
         let summary = async |(id, client): (&NodeId, &Client)| Some((*id, client.summary().await.ok()?));
         join_all(self.clients.iter().map(summary)).await.into_iter().flatten().collect()
@@ -246,22 +246,6 @@ fn cluster_of(given: &[Response], before: &ClusterMark) -> ClusterMark {
         .min_by_key(|mark| (Reverse(votes(*mark)), mark.contradicts(before)))
         .unwrap_or(before)
         .clone()
-}
-
-/// Requests the summary of each member that has responded, at its own client address.
-pub async fn summaries(
-    view: &ClusterView,
-    security: &Security,
-    timeout: Duration,
-) -> BTreeMap<NodeId, SummaryResponse> {
-    let summary = async |member: &MemberView| {
-        Some((
-            member.id,
-            connect(&member.client_address, security, timeout).await.ok()?.summary().await.ok()?,
-        ))
-    };
-    let responding = view.members.iter().filter(|member| member.own.is_some());
-    join_all(responding.map(summary)).await.into_iter().flatten().collect()
 }
 
 /// An address, and what came from it.
@@ -324,8 +308,7 @@ impl Watch {
         this
     }
 
-    /// Adds a server.
-    pub fn watch(&mut self, endpoint: String) {
+    fn watch(&mut self, endpoint: String) {
         if !self.given.contains(&endpoint) {
             self.given.push(endpoint.clone());
         }

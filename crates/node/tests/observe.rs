@@ -8,8 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
-use raftmap_node::observe::http::{Observation, Readiness};
+use raftmap_node::observe::health::Probe;
+use raftmap_node::observe::http::{Observation, Probes};
 use raftmap_node::observe::metrics::{Kind, METRICS, Metric};
 use raftmap_node::observe::traces::{Exporter, Tracer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -18,6 +20,13 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+
+type Readiness = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
+/// The checks of a node that is live.
+fn probes(readiness: Readiness) -> Probes {
+    Arc::new(move |probe| if probe == Probe::Live { async { Ok(()) }.boxed() } else { readiness() })
+}
 
 async fn ask(observation: &Observation, request: &str) -> String {
     let ask = async {
@@ -44,7 +53,7 @@ async fn metrics_health_and_readiness_are_served() {
         }
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let observation = Observation::open(listener, handle, readiness).unwrap();
+    let observation = Observation::open_with(listener, handle, probes(readiness)).unwrap();
 
     assert!(ask(&observation, "GET /healthz").await.starts_with("HTTP/1.1 200"));
     let not_ready = ask(&observation, "GET /readyz").await;
@@ -65,7 +74,8 @@ async fn metrics_health_and_readiness_are_served() {
 
 async fn open_with(readiness: Readiness) -> Observation {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    Observation::open(listener, PrometheusBuilder::new().build_recorder().handle(), readiness).unwrap()
+    Observation::open_with(listener, PrometheusBuilder::new().build_recorder().handle(), probes(readiness))
+        .unwrap()
 }
 
 #[tokio::test]
@@ -96,7 +106,8 @@ async fn liveness_checks_beyond_the_limit_of_connections_are_served_without_the_
 async fn the_port_closes_on_drop() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let handle = PrometheusBuilder::new().build_recorder().handle();
-    let observation = Observation::open(listener, handle, Arc::new(|| async { Ok(()) }.boxed())).unwrap();
+    let observation =
+        Observation::open_with(listener, handle, Arc::new(|_| async { Ok(()) }.boxed())).unwrap();
     let address = observation.address();
     drop(observation);
     timeout(TEST_TIMEOUT, async {

@@ -58,17 +58,17 @@ struct Lost {
 
 /// The contents of a line.
 #[derive(Clone, Copy, Debug)]
-pub struct Record<'a> {
+pub(crate) struct Record<'a> {
     /// The caller.
-    pub caller: &'a str,
+    pub(crate) caller: &'a str,
     /// The call.
-    pub call: &'a str,
+    pub(crate) call: &'a str,
     /// The request ID; may be empty.
-    pub request_id: &'a str,
+    pub(crate) request_id: &'a str,
     /// The server concerned; may be empty.
-    pub about: &'a str,
+    pub(crate) about: &'a str,
     /// The code and reason of a failure; `None` if the request succeeded.
-    pub failure: Option<(&'a str, &'a str)>,
+    pub(crate) failure: Option<(&'a str, &'a str)>,
 }
 
 impl Audit {
@@ -99,12 +99,12 @@ impl Audit {
     }
 
     /// Records a refused request.
-    pub fn refused(&self, record: Record<'_>) {
+    pub(crate) fn refused(&self, record: Record<'_>) {
         self.record("refused", record, None);
     }
 
     /// Records a change to the cluster or a backup.
-    pub fn admin(&self, record: Record<'_>) {
+    pub(crate) fn admin(&self, record: Record<'_>) {
         self.record("admin", record, Some(record.failure.is_none()));
     }
 

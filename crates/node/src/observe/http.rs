@@ -40,10 +40,7 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 /// Interval at which histogram samples are aggregated. Otherwise, they would accumulate until the next scrape.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Returns whether a node can serve requests, or else the reason.
-pub type Readiness = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
-
-/// Like [`Readiness`], for any health check.
+/// Returns whether a node passes a health check, or else the reason.
 pub type Probes = Arc<dyn Fn(Probe) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
 /// The open monitoring port. It is closed on drop.
@@ -59,20 +56,8 @@ struct Served {
 }
 
 impl Observation {
-    /// Serves monitoring requests on `listener`. `/healthz` returns 200 while the process runs. `/readyz` returns 200,
-    /// or 503 with the reason from `readiness`.
-    ///
-    /// # Errors
-    /// Fails if the listener's address cannot be determined.
-    pub fn open(listener: TcpListener, metrics: PrometheusHandle, readiness: Readiness) -> io::Result<Self> {
-        let probes: Probes = Arc::new(move |probe| match probe {
-            Probe::Live => Box::pin(async { Ok(()) }),
-            Probe::Ready | Probe::Healthy | Probe::Rejoined => readiness(),
-        });
-        Self::open_with(listener, metrics, probes)
-    }
-
-    /// Like [`Self::open`], but other checks than that of readiness can fail, too.
+    /// Serves monitoring requests on `listener`. `/healthz` returns 200 while the process runs. The other checks return
+    /// 200, or 503 with the reason from `probes`.
     ///
     /// # Errors
     /// Fails if the listener's address cannot be determined.

@@ -39,7 +39,8 @@ const AUTHORITY_STEM: &str = "ca";
 /// The certificate authority (CA) of a cluster, which signs its certificates.
 pub struct Authority {
     cluster: ClusterName,
-    pem: String,
+    /// The CA certificate, which all servers and clients trust.
+    pub(super) pem: String,
     issuer: Issuer<'static, KeyPair>,
 }
 
@@ -165,11 +166,6 @@ impl Authority {
         let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider()).build()?;
         verifier.verify_client_cert(&leaf, &[], UnixTime::now())?;
         Ok(())
-    }
-
-    /// The CA certificate as PEM, which all servers and clients trust.
-    pub fn pem(&self) -> &str {
-        &self.pem
     }
 
     /// Creates a key and a certificate for `role` with the given `lifetime`. `addresses` are the IP addresses and DNS
@@ -383,7 +379,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let first = Authority::open_or_create(folder.path(), cluster()).unwrap();
         let second = Authority::open_or_create(folder.path(), cluster()).unwrap();
-        assert_eq!(first.pem(), second.pem());
+        assert_eq!(first.pem, second.pem);
         assert!(second.probe().is_ok());
     }
 
@@ -392,7 +388,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::open_or_create(folder.path(), cluster()).unwrap();
         let before = Authority::generate(cluster()).unwrap();
-        std::fs::write(folder.path().join("ca.pem"), format!("{}{}", before.pem(), authority.pem())).unwrap();
+        std::fs::write(folder.path().join("ca.pem"), format!("{}{}", before.pem, authority.pem)).unwrap();
         Authority::open_or_create(folder.path(), cluster()).unwrap();
     }
 

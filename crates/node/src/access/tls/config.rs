@@ -280,7 +280,7 @@ mod tests {
     #[test]
     fn all_certificates_in_a_concatenated_file_are_read() {
         let [one, two] = [(), ()].map(|()| Authority::generate("demo".parse().unwrap()).unwrap());
-        let (first, second) = (one.pem().trim_end(), two.pem().trim_end());
+        let (first, second) = (one.pem.trim_end(), two.pem.trim_end());
         let both = certificates_in(format!("{first}\n{second}\n").as_bytes()).unwrap();
         assert_eq!(both.len(), 2);
         for text in [

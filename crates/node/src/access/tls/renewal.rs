@@ -50,16 +50,11 @@ impl Credentials {
     /// # Errors
     /// Fails if the certificate does not match the key.
     pub fn for_client_port(&self, client_auth: ClientAuth) -> Result<ServerTls, TlsError> {
-        Ok(ServerTls::fixed(self.client_port_settings(client_auth)?))
+        Ok(ServerTls(watch::channel(self.client_port_settings(client_auth)?).1))
     }
 }
 
 impl ServerTls {
-    /// Settings that are never reloaded.
-    pub fn fixed(settings: ServerSettings) -> Self {
-        Self(watch::channel(settings).1)
-    }
-
     /// Settings that the caller reloads.
     #[doc(hidden)]
     pub fn reloaded(settings: watch::Receiver<ServerSettings>) -> Self {
@@ -79,7 +74,7 @@ impl ServerTls {
     pub(crate) fn for_new_connection(&self) -> (ServerSettings, Changes) {
         let mut changes = self.0.clone();
         let settings = changes.borrow_and_update().clone();
-        (settings, Changes(Kind::Clients(changes)))
+        (settings, Changes::Clients(changes))
     }
 }
 
@@ -106,7 +101,7 @@ impl PeerTls {
     pub(crate) fn for_new_connection(&self) -> (PeerSettings, Changes) {
         let mut changes = self.settings.clone();
         let settings = changes.borrow_and_update().clone();
-        (settings, Changes(Kind::Servers(changes)))
+        (settings, Changes::Servers(changes))
     }
 
     /// How long the certificates remain valid, if they expire.
@@ -166,9 +161,7 @@ fn reload_on_change<T: Send + Sync + 'static>(
 }
 
 /// Receives changes of the settings after a connection was made.
-pub(crate) struct Changes(Kind);
-
-enum Kind {
+pub(crate) enum Changes {
     Clients(watch::Receiver<ServerSettings>),
     Servers(watch::Receiver<PeerSettings>),
 }
@@ -185,12 +178,12 @@ impl Changes {
 
     /// Waits for the next change, and returns its verifier. `None`: no further changes are possible.
     async fn next(&mut self) -> Option<Arc<dyn ClientCertVerifier>> {
-        match &mut self.0 {
-            Kind::Clients(receiver) => {
+        match self {
+            Self::Clients(receiver) => {
                 receiver.changed().await.ok()?;
                 Some(Arc::clone(&receiver.borrow_and_update().verifier))
             }
-            Kind::Servers(receiver) => {
+            Self::Servers(receiver) => {
                 receiver.changed().await.ok()?;
                 Some(Arc::clone(&receiver.borrow_and_update().listener.verifier))
             }

@@ -257,13 +257,13 @@ impl Users {
     }
 
     /// The rights of the user with this name, for clients with a certificate. `None`: there is no such user.
-    pub fn rights_of(&self, name: &str) -> Option<&Arc<Rights>> {
+    pub(crate) fn rights_of(&self, name: &str) -> Option<&Arc<Rights>> {
         self.users.get(name).map(|user| &user.rights)
     }
 
     /// The rights of the user with this token. `None`: the token is invalid. The time that this takes can at most
     /// reveal whether a user exists, but nothing about tokens.
-    pub fn rights_of_token(&self, name: &str, hash: &TokenHash) -> Option<&Arc<Rights>> {
+    pub(crate) fn rights_of_token(&self, name: &str, hash: &TokenHash) -> Option<&Arc<Rights>> {
         let user = self.users.get(name)?;
         // All tokens are compared, even after a match.
         let matching = user.tokens.iter().filter(|token| token.is(hash)).count();
@@ -281,6 +281,7 @@ impl Users {
     }
 
     /// Notes and warnings about the file.
+    #[doc(hidden)]
     pub fn remarks(&self) -> &Remarks {
         &self.remarks
     }

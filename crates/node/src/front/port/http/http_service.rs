@@ -226,15 +226,6 @@ impl HttpCall {
         Ok(())
     }
 
-    /// Like [`Self::identify`], for a port with an [`Admission`], which never lags.
-    ///
-    /// # Errors
-    /// Fails if the token is malformed, unknown or revoked.
-    pub fn authenticate(&mut self, token: &str) -> Result<(), Failure> {
-        self.caller = self.caller.with_token(token)?;
-        Ok(())
-    }
-
     /// The current rights of the caller.
     ///
     /// # Errors
