@@ -14,7 +14,7 @@ use super::cursor::Cursor;
 use super::failure::Failure;
 use super::map_txns::{ClientTurn, MultiCommit, MultiGet, MultiGetAnswer, WantedTurn};
 use super::requests::{
-    Call, Checked, GetValueInput, MapsView, ReadOptions, ScanInput, ScanPages, WatchPages, WriteInput,
+    Call, Checked, GetValueInput, MapsView, ReadOptions, ScanInput, WatchPages, WriteInput,
 };
 
 /// What the ports need from a node. The node uses the client port, so the port knows it only by this trait.
@@ -101,7 +101,7 @@ pub trait Backend: Send + Sync + 'static {
         call: Call,
     ) -> impl Future<Output = Result<TxnAnswer, Failure>> + Send;
 
-    /// Like [`Self::submit_scan`], but the caller chooses the size of each page.
+    /// Starts a scan. Its pages are read from one snapshot, and the caller chooses the size of each.
     fn open_cursor(
         &self,
         scan: Checked<ScanInput>,
@@ -137,12 +137,6 @@ pub trait Backend: Send + Sync + 'static {
     /// A snapshot keeps the rows in memory that were not on disk when it was opened. If all of them keep too much, this
     /// returns the time before which the excess was opened. Those scans should end before another one starts.
     fn crowding_views(&self) -> Option<Instant>;
-
-    /// Starts a scan. Its pages are read from one snapshot, which is released when the stream is dropped.
-    fn submit_scan(
-        &self,
-        scan: Checked<ScanInput>,
-    ) -> impl Future<Output = Result<ScanPages, Failure>> + Send;
 
     /// Starts a watch once this server is up to date.
     fn submit_watch(

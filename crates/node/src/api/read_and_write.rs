@@ -2,6 +2,7 @@
 
 use std::future::Future;
 
+use futures::StreamExt;
 use raftmap_proto::v1;
 use raftmap_state::{DeleteAnswer, GetAnswer, MapName, PutAnswer, SessionOpened, TxnAnswer, WriteRequest};
 use tokio::sync::watch;
@@ -61,7 +62,11 @@ pub trait ReadAndWrite: Backend {
 
     /// Reads a range, page by page, all at one revision.
     fn scan(&self, input: ScanInput) -> impl Future<Output = Result<ScanPages, Failure>> + Send {
-        async move { self.submit_scan(Checked::scan(MapName::default(), input, self.limits())?).await }
+        async move {
+            let sizes = std::iter::repeat(input.page_bytes_max);
+            let cursor = self.open_cursor(Checked::scan(MapName::default(), input, self.limits())?).await?;
+            Ok(cursor.pages(sizes).boxed())
+        }
     }
 
     /// The names of the maps that have keys.

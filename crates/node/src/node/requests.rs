@@ -19,8 +19,7 @@ use super::Node;
 use crate::api::map_txns::{ClientTurn, MultiCommit, MultiGet, MultiGetAnswer, WantedTurn};
 use crate::api::{
     Backend, Backup, Call, Checked, Code, Consistency, Cursor, Failure, FailureOutcome, GetValueInput,
-    MapsView, MembersChange, ReadAndWrite, ReadOptions, ScanInput, ScanPages, WatchPages, WriteInput,
-    random_session_id,
+    MapsView, MembersChange, ReadAndWrite, ReadOptions, ScanInput, WatchPages, WriteInput, random_session_id,
 };
 use crate::memory;
 use crate::runtime::{Callback, NodeError, Reply, StateHandle};
@@ -112,11 +111,6 @@ impl Backend for Node {
 
     async fn confirm_gets(&self, options: ReadOptions, call: Call) -> Result<bool, Failure> {
         self.await_readable(options, call).await.map(|()| true)
-    }
-
-    async fn submit_scan(&self, scan: Checked<ScanInput>) -> Result<ScanPages, Failure> {
-        let sizes = std::iter::repeat(scan.input().page_bytes_max);
-        Ok(Box::pin(self.open_cursor(scan).await?.pages(sizes)))
     }
 
     async fn open_cursor(&self, scan: Checked<ScanInput>) -> Result<Box<dyn Cursor>, Failure> {

@@ -13,15 +13,15 @@ use connectrpc::client::{ClientConfig, Http2Connection};
 use connectrpc::{ConnectError, Protocol};
 use data_encoding::BASE64_NOPAD;
 use futures::FutureExt;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, ready};
 use http::{Request, StatusCode};
 use http_body_util::{BodyExt, Full};
 use hyper_util::rt::TokioIo;
 use raftmap_node::api::map_txns::{ClientTurn, MultiCommit, MultiGet, MultiGetAnswer, WantedTurn};
 use raftmap_node::api::{
     Backend, Backup, Call, Checked, Code, Cursor, Failure, FailureOutcome, GetValueInput, MapsView,
-    MembersChange, ReadAndWrite, ReadOptions, ScanInput, ScanPage, ScanPages, WatchPages, Watching,
-    WriteInput, by_deadline,
+    MembersChange, ReadAndWrite, ReadOptions, ScanInput, ScanPage, WatchPages, Watching, WriteInput,
+    by_deadline,
 };
 use raftmap_node::backup::{BackupHeader, BackupParts, Origin};
 use raftmap_node::front::{Admission, ClientPort, ClientPortConfig, Security};
@@ -34,8 +34,9 @@ use raftmap_raft::{Entry, GroupId, LogIndex, NodeId, Payload, Term};
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::versioned::Import;
 use raftmap_state::{
-    Answer, Body, Command, GetAnswer, LEVEL, MapName, MemoryEngine, NewSession, ReadError, Reader, SessionId,
-    SessionLimits, SessionOpened, StateMachine, TurnId, TxnAnswer, WatchPage, Watcher, Write,
+    Answer, Body, Command, GetAnswer, KeyCount, LEVEL, MapName, MemoryEngine, NewSession, ReadError, Reader,
+    ScanCursor, SessionId, SessionLimits, SessionOpened, StateMachine, TurnId, TxnAnswer, WatchPage, Watcher,
+    Write,
 };
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType,
@@ -224,18 +225,12 @@ impl Backend for Node {
         self.check_min_revision(options.min_revision).map(|()| true)
     }
 
-    async fn submit_scan(&self, scan: Checked<ScanInput>) -> Result<ScanPages, Failure> {
+    async fn open_cursor(&self, scan: Checked<ScanInput>) -> Result<Box<dyn Cursor>, Failure> {
         let map = scan.map().clone();
-        let ScanInput { scan, page_bytes_max, options, call } = scan.into_inner();
+        let ScanInput { scan, options, call, .. } = scan.into_inner();
         self.wait_while_held(&call).await?;
         self.check_min_revision(options.min_revision)?;
-        let cursor = self.machine.lock().unwrap().reader().scan_map(&map, &scan).unwrap();
-        Ok(Box::pin(futures::stream::unfold(Some(cursor), move |cursor| async move {
-            let mut cursor = cursor?;
-            let response = cursor.next_page(page_bytes_max.into()).unwrap();
-            let last = cursor.is_done();
-            Some((Ok(ScanPage { answer: response, last }), (!last).then_some(cursor)))
-        })))
+        Ok(Box::new(NodeCursor(self.machine.lock().unwrap().reader().scan_map(&map, &scan).unwrap())))
     }
 
     async fn submit_watch(&self, watcher: Watcher, call: Call) -> Result<WatchPages, Failure> {
@@ -300,10 +295,6 @@ impl Backend for Node {
     }
 
     async fn submit_multi_commit(&self, _commit: MultiCommit, _call: Call) -> Result<TxnAnswer, Failure> {
-        Err(unsupported())
-    }
-
-    async fn open_cursor(&self, _scan: Checked<ScanInput>) -> Result<Box<dyn Cursor>, Failure> {
         Err(unsupported())
     }
 
@@ -386,6 +377,24 @@ impl ReadAndWrite for Node {
 
     fn readiness(&self) -> watch::Receiver<bool> {
         self.ready.subscribe()
+    }
+}
+
+/// A scan of a [`Node`].
+struct NodeCursor(ScanCursor);
+
+impl Cursor for NodeCursor {
+    fn page(&mut self, bytes_max: u32) -> BoxFuture<'_, Result<ScanPage, Failure>> {
+        let answer = self.0.next_page(bytes_max.into()).unwrap();
+        ready(Ok(ScanPage { answer, last: self.0.is_done() })).boxed()
+    }
+
+    fn count(&mut self) -> BoxFuture<'_, Result<KeyCount, Failure>> {
+        ready(Err(unsupported())).boxed()
+    }
+
+    fn holds_needed_space(&mut self) -> BoxFuture<'_, bool> {
+        ready(false).boxed()
     }
 }
 

@@ -21,7 +21,7 @@ use super::map_rights;
 use crate::api::map_txns::{ClientTurn, MultiCommit, MultiGet, MultiGetAnswer, TurnRequest};
 use crate::api::{
     Backup, Call, Checked, Code, Cursor, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange,
-    ReadAndWrite, ReadOptions, ScanInput, ScanPages, WatchInput, WatchPages, WriteInput, random_session_id,
+    ReadAndWrite, ReadOptions, ScanInput, WatchInput, WatchPages, WriteInput, random_session_id,
 };
 use crate::front::port::callers::access::Caller;
 use crate::front::port::client_text::loggable;
@@ -390,12 +390,6 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
             return Err(Refusal::SessionUnknown { session_id }.into());
         }
         Ok(SessionTag { session_id: caller.stored_session(session_id), ..tag })
-    }
-
-    /// Check each page with [`Caller::check_scan`] before it is sent.
-    pub(crate) async fn scan(&self, input: Checked<ScanInput>) -> Result<ScanPages, Failure> {
-        self.caller_rights.rights.in_map(input.map()).check_scan(&input.input().scan)?;
-        self.node.submit_scan(input).await
     }
 
     /// Check what it returns with [`Caller::check_scan`].

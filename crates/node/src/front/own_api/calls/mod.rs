@@ -16,7 +16,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use connectrpc::{RequestContext, Response, ServiceResult};
-use futures::StreamExt;
 use raftmap_proto::v1;
 use raftmap_raft::NodeId;
 use raftmap_state::validate::InvalidRequest;
@@ -123,13 +122,10 @@ impl<N: ReadAndWrite> Calls<N> {
         let input = convert::scan(request, limits.answer_bytes_max, arrival, limits)?;
         let (map, range) = (input.map().clone(), input.input().scan.clone());
         let request_id = input.input().call.request_id.clone();
-        let mut pages = self.node.authorize(caller_rights).scan(input).await?;
-        let page = pages.next().await;
+        let mut cursor = self.node.authorize(caller_rights).cursor(input).await?;
+        let page = cursor.page(limits.answer_bytes_max).await;
         caller_rights.caller.check_scan(&map, &range)?;
-        match page {
-            Some(page) => Ok(convert::scan_response(request_id, page?)),
-            None => Err(Failure::not_applied(Code::Unspecified, "the scan returned no page")),
-        }
+        Ok(convert::scan_response(request_id, page?))
     }
 
     pub(crate) async fn open_session(

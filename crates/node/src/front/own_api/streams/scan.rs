@@ -2,6 +2,7 @@
 //!
 //! A snapshot keeps old data on disk, so a scan is cancelled if its client stops reading.
 
+use std::iter::repeat;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -44,8 +45,9 @@ pub(crate) async fn open<N: ReadAndWrite>(
     let input = convert::scan(request, page_bytes_max, arrival, calls.node.limits())?;
     let place = take_place(calls, &share.stall)?;
     let (sender, stream) = page_channel(calls, caller, &input, share);
-    let pages = calls.node.authorize(CallerRights { caller, rights: &*caller.rights()? }).scan(input).await?;
-    tokio::spawn(send_all(sender, pages, place));
+    let cursor =
+        calls.node.authorize(CallerRights { caller, rights: &*caller.rights()? }).cursor(input).await?;
+    tokio::spawn(send_all(sender, cursor.pages(repeat(page_bytes_max)).boxed(), place));
     Ok(stream)
 }
 
