@@ -4,9 +4,9 @@
 //! |---|---|
 //! | `gate` | reads a request within its limits and deadline, whether it is gRPC, Connect or plain HTTP |
 //! | `console` | serves the web console, and collects the status of all servers for it |
-//! | `services` | passes each call of `connectrpc` to the module that implements it |
+//! | `services` | implements the calls of `connectrpc` that have one response, and passes the others on |
 //! | `streams` | implements the calls that respond with a stream |
-//! | `calls` | implements the other calls; converts the messages and checks the rights for all of them |
+//! | `calls` | converts the messages, checks the rights and records the result, for all calls |
 //!
 //! `local` implements the same calls for a program that embeds the node.
 

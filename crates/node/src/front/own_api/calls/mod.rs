@@ -1,4 +1,4 @@
-//! Implements the calls of `map.proto` and `cluster.proto`: each takes a request and returns a response.
+//! The steps that the calls of `map.proto` and `cluster.proto` share.
 //!
 //! A call starts from what the gate has `admitted`. `convert` translates its messages, `authorize` restricts it to
 //! the caller's keys, and `sizes` counts the memory of its response.
@@ -17,18 +17,15 @@ use std::time::Duration;
 
 use connectrpc::{RequestContext, Response, ServiceResult};
 use raftmap_proto::v1;
-use raftmap_raft::NodeId;
+use raftmap_state::Answer;
 use raftmap_state::validate::InvalidRequest;
-use raftmap_state::{Answer, MapName};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use self::admitted::Admitted;
 use self::authorize::{CallerRights, ProtectedNode};
 use self::sizes::Counted;
-use crate::api::{
-    Checked, Code, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange, ReadAndWrite, WriteInput,
-};
+use crate::api::{Checked, Code, Failure, FailureOutcome, GetValueInput, MapsView, ReadAndWrite, WriteInput};
 use crate::front::port::arrival::Arrival;
 use crate::front::port::callers::access::Caller;
 use crate::front::port::config::ClientPortConfig;
@@ -79,18 +76,16 @@ impl<N: ReadAndWrite> Calls<N> {
         Ok(convert::get_response(input.input().call.request_id.clone(), answer))
     }
 
-    /// Executes a write. Returns the result with the request ID.
+    /// Executes a write.
     pub(crate) async fn write(
         &self,
         caller_rights: CallerRights<'_>,
         input: Checked<WriteInput>,
         wait: Duration,
-    ) -> Result<(String, Answer), Failure> {
-        let request_id = input.input().call.request_id.clone();
+    ) -> Result<Answer, Failure> {
         let node = self.node.authorize(caller_rights);
         let write = pin!(node.write(input, wait));
-        let answer = if wait.is_zero() { write.await } else { Box::pin(self.unless_stopped(write)).await };
-        Ok((request_id, answer?))
+        if wait.is_zero() { write.await } else { Box::pin(self.unless_stopped(write)).await }
     }
 
     /// Fails a waiting write when the server stops.
@@ -128,55 +123,6 @@ impl<N: ReadAndWrite> Calls<N> {
         Ok(convert::scan_response(request_id, page?))
     }
 
-    pub(crate) async fn open_session(
-        &self,
-        caller_rights: CallerRights<'_>,
-        request: v1::OpenSessionRequest,
-        arrival: &Arrival,
-    ) -> Result<v1::OpenSessionResponse, Failure> {
-        MapName::new(&request.map)?;
-        let call = convert::call(request.request_id, arrival)?;
-        let request_id = call.request_id.clone();
-        Ok(convert::open_session_response(
-            request_id,
-            &self.node.authorize(caller_rights).open_session(call).await?,
-        ))
-    }
-
-    pub(crate) async fn maps(
-        &self,
-        caller_rights: CallerRights<'_>,
-        request: v1::MapsRequest,
-        arrival: &Arrival,
-    ) -> Result<v1::MapsResponse, Failure> {
-        let call = convert::call(request.request_id, arrival)?;
-        let request_id = call.request_id.clone();
-        Ok(convert::maps_response(request_id, &self.node.authorize(caller_rights).maps(call).await?))
-    }
-
-    pub(crate) async fn import_etcd(
-        &self,
-        caller_rights: CallerRights<'_>,
-        request: v1::ImportEtcdRequest,
-        arrival: &Arrival,
-    ) -> Result<v1::ImportEtcdResponse, Failure> {
-        let call = convert::call(request.request_id.clone(), arrival)?;
-        let request_id = call.request_id.clone();
-        self.node.authorize(caller_rights).import_etcd(convert::import_etcd(request), call).await?;
-        Ok(v1::ImportEtcdResponse { request_id })
-    }
-
-    pub(crate) async fn members(
-        &self,
-        caller_rights: CallerRights<'_>,
-        request: v1::MembersRequest,
-        arrival: &Arrival,
-    ) -> Result<v1::MembersResponse, Failure> {
-        let call = convert::call(request.request_id, arrival)?;
-        let request_id = call.request_id.clone();
-        Ok(v1::MembersResponse { request_id, ..self.node.authorize(caller_rights).members(call).await? })
-    }
-
     pub(crate) async fn status(
         &self,
         caller_rights: CallerRights<'_>,
@@ -186,34 +132,6 @@ impl<N: ReadAndWrite> Calls<N> {
         let call = convert::call(request.request_id, arrival)?;
         let request_id = call.request_id.clone();
         Ok(v1::StatusResponse { request_id, ..self.node.authorize(caller_rights).status(call).await? })
-    }
-
-    pub(crate) async fn add_member(
-        &self,
-        caller_rights: CallerRights<'_>,
-        request: v1::AddMemberRequest,
-        arrival: &Arrival,
-    ) -> Result<v1::AddMemberResponse, Failure> {
-        let call = convert::call(request.request_id.clone(), arrival)?;
-        let change = MembersChange::Add(convert::member_address(request)?);
-        let request_id = call.request_id.clone();
-        self.node.authorize(caller_rights).change_members(change, call).await?;
-        Ok(v1::AddMemberResponse { request_id })
-    }
-
-    pub(crate) async fn remove_member(
-        &self,
-        caller_rights: CallerRights<'_>,
-        request: v1::RemoveMemberRequest,
-        arrival: &Arrival,
-    ) -> Result<v1::RemoveMemberResponse, Failure> {
-        let call = convert::call(request.request_id, arrival)?;
-        let request_id = call.request_id.clone();
-        self.node
-            .authorize(caller_rights)
-            .change_members(MembersChange::Remove(NodeId(request.id)), call)
-            .await?;
-        Ok(v1::RemoveMemberResponse { request_id })
     }
 
     /// The deadline and trace of a call.

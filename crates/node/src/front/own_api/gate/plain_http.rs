@@ -210,9 +210,7 @@ impl<N: ReadAndWrite> Call<'_, N> {
         entry: Option<v1::PutEntry>,
     ) -> Result<Response<Bytes>, Failure> {
         let (KeyRequest { map, key, precondition, .. }, limits) = (request, self.calls.node.limits());
-        let write = async |input| {
-            self.calls.write(self.rights, input, Duration::ZERO).await.map(|(_, answer)| answer)
-        };
+        let write = |input| self.calls.write(self.rights, input, Duration::ZERO);
         let stored = |revision| tagged(empty(StatusCode::NO_CONTENT), revision);
         let deleted = |existed| if existed { empty(StatusCode::NO_CONTENT) } else { absent() };
         match (precondition, entry) {

@@ -7,7 +7,7 @@ use raftmap_proto::v1;
 
 use super::service::Service;
 use crate::api::ReadAndWrite;
-use crate::front::own_api::calls::{caller_rights, convert};
+use crate::front::own_api::calls::convert;
 use crate::front::port::meters::Kind;
 
 #[allow(refining_impl_trait, reason = "the responses are plain messages")]
@@ -20,7 +20,7 @@ impl<N: ReadAndWrite> v1::Contents for Service<N> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
         let call = async {
             let request_id = convert::call(request.request_id.to_owned(), arrival)?.request_id;
-            let summary = self.0.node.authorize(caller_rights(&ctx)).summary().await?;
+            let summary = self.node(&ctx).summary().await?;
             Ok(v1::SummaryResponse { request_id, ..summary })
         };
         self.0.unary(Kind::Summary, &ctx, request.request_id, arrival, pin!(call)).await
@@ -32,11 +32,10 @@ impl<N: ReadAndWrite> v1::Contents for Service<N> {
         request: ServiceRequest<'_, v1::ChangeEtcdRequest>,
     ) -> ServiceResult<v1::ChangeEtcdResponse> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
-        let message = request.to_owned_message();
         let call = async {
-            let call = convert::call(message.request_id.clone(), arrival)?;
+            let call = convert::call(request.request_id.to_owned(), arrival)?;
             let request_id = call.request_id.clone();
-            let response = self.0.node.authorize(caller_rights(&ctx)).change_etcd(message, call).await?;
+            let response = self.node(&ctx).change_etcd(request.to_owned_message(), call).await?;
             Ok(v1::ChangeEtcdResponse { request_id, ..response })
         };
         self.0.unary(Kind::ChangeEtcd, &ctx, request.request_id, arrival, pin!(call)).await
@@ -48,11 +47,10 @@ impl<N: ReadAndWrite> v1::Contents for Service<N> {
         request: ServiceRequest<'_, v1::SettingsRequest>,
     ) -> ServiceResult<v1::SettingsResponse> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
-        let message = request.to_owned_message();
         let call = async {
-            let call = convert::call(message.request_id.clone(), arrival)?;
+            let call = convert::call(request.request_id.to_owned(), arrival)?;
             let request_id = call.request_id.clone();
-            let response = self.0.node.authorize(caller_rights(&ctx)).settings(message, call).await?;
+            let response = self.node(&ctx).settings(request.to_owned_message(), call).await?;
             Ok(v1::SettingsResponse { request_id, ..response })
         };
         self.0.unary(Kind::Settings, &ctx, request.request_id, arrival, pin!(call)).await
@@ -70,7 +68,7 @@ impl<N: ReadAndWrite> v1::Revert for Service<N> {
         let call = async {
             let call = convert::call(request.request_id.to_owned(), arrival)?;
             let request_id = call.request_id.clone();
-            let cluster_time_ms = self.0.node.authorize(caller_rights(&ctx)).cluster_time_ms(call).await?;
+            let cluster_time_ms = self.node(&ctx).cluster_time_ms(call).await?;
             Ok(v1::TimeResponse { request_id, cluster_time_ms })
         };
         self.0.unary(Kind::Time, &ctx, request.request_id, arrival, pin!(call)).await
@@ -82,11 +80,10 @@ impl<N: ReadAndWrite> v1::Revert for Service<N> {
         request: ServiceRequest<'_, v1::SwapEtcdRequest>,
     ) -> ServiceResult<v1::SwapEtcdResponse> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
-        let message = request.to_owned_message();
         let call = async {
-            let call = convert::call(message.request_id.clone(), arrival)?;
+            let call = convert::call(request.request_id.to_owned(), arrival)?;
             let request_id = call.request_id.clone();
-            let succeeded = self.0.node.authorize(caller_rights(&ctx)).swap_etcd(message, call).await?;
+            let succeeded = self.node(&ctx).swap_etcd(request.to_owned_message(), call).await?;
             Ok(v1::SwapEtcdResponse { request_id, succeeded })
         };
         self.0.unary(Kind::SwapEtcd, &ctx, request.request_id, arrival, pin!(call)).await

@@ -1,8 +1,7 @@
 //! The services as `connectrpc` sees them.
 //!
-//! `service` passes each call of `map.proto` and `cluster.proto` to the module that implements it. `contents`,
-//! `large_keys`, `ranges` and `transactions` add further services to the same type. `standard`
-//! has gRPC's health and reflection.
+//! `service` implements `Map` and `Cluster`. `contents`, `large_keys`, `ranges` and `transactions` add further services
+//! to the same type. `standard` has gRPC's health and reflection.
 
 mod contents;
 mod large_keys;

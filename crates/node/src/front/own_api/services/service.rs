@@ -6,8 +6,11 @@ use std::time::Duration;
 
 use connectrpc::{InboundStream, RequestContext, Response, ServiceRequest, ServiceResult, ServiceStream};
 use raftmap_proto::v1;
+use raftmap_raft::NodeId;
+use raftmap_state::MapName;
 
-use crate::api::ReadAndWrite;
+use crate::api::{MembersChange, ReadAndWrite};
+use crate::front::own_api::calls::authorize::AuthorizedNode;
 use crate::front::own_api::calls::{Calls, caller, caller_rights, convert, share};
 use crate::front::own_api::streams::{backup, pipeline, scan, watch};
 use crate::front::port::client_text::excerpt;
@@ -23,8 +26,15 @@ fn describe_addition(request: &v1::AddMemberRequest) -> String {
     format!("server {} at {peers}, {clients}{replaced}", member.id)
 }
 
-/// Passes each call to [`Calls`], or to the module that serves its stream.
+/// Runs each call with [`Calls`], or passes it to the module that serves its stream.
 pub(crate) struct Service<N>(pub(crate) Arc<Calls<N>>);
+
+impl<N: ReadAndWrite> Service<N> {
+    /// The node, with the rights of the caller of a request.
+    pub(super) fn node<'a>(&'a self, ctx: &'a RequestContext) -> AuthorizedNode<'a, N> {
+        self.0.node.authorize(caller_rights(ctx))
+    }
+}
 
 impl<N> Clone for Service<N> {
     fn clone(&self) -> Self {
@@ -55,15 +65,9 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
         let message = request.to_owned_message();
         let call = async {
-            let (request_id, answer) = self
-                .0
-                .write(
-                    caller_rights(&ctx),
-                    convert::put(message, arrival, self.0.node.limits())?,
-                    Duration::ZERO,
-                )
-                .await?;
-            Ok(convert::put_response(request_id, answer.into_put()))
+            let write = convert::put(message, arrival, self.0.node.limits())?;
+            let answer = self.0.write(caller_rights(&ctx), write, Duration::ZERO).await?;
+            Ok(convert::put_response(request.request_id.to_owned(), answer.into_put()))
         };
         self.0.unary(Kind::Put, &ctx, request.request_id, arrival, pin!(call)).await
     }
@@ -76,15 +80,9 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
         let message = request.to_owned_message();
         let call = async {
-            let (request_id, answer) = self
-                .0
-                .write(
-                    caller_rights(&ctx),
-                    convert::delete(message, arrival, self.0.node.limits())?,
-                    Duration::ZERO,
-                )
-                .await?;
-            Ok(convert::delete_response(request_id, answer.into_delete()))
+            let write = convert::delete(message, arrival, self.0.node.limits())?;
+            let answer = self.0.write(caller_rights(&ctx), write, Duration::ZERO).await?;
+            Ok(convert::delete_response(request.request_id.to_owned(), answer.into_delete()))
         };
         self.0.unary(Kind::Delete, &ctx, request.request_id, arrival, pin!(call)).await
     }
@@ -98,8 +96,8 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
         let message = request.to_owned_message();
         let call = async {
             let write = convert::drop_map(message, arrival, self.0.node.limits())?;
-            let (request_id, answer) = self.0.write(caller_rights(&ctx), write, Duration::ZERO).await?;
-            Ok(convert::drop_map_response(request_id, answer.into_map_dropped()))
+            let answer = self.0.write(caller_rights(&ctx), write, Duration::ZERO).await?;
+            Ok(convert::drop_map_response(request.request_id.to_owned(), answer.into_map_dropped()))
         };
         self.0.unary(Kind::DropMap, &ctx, request.request_id, arrival, pin!(call)).await
     }
@@ -110,7 +108,10 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
         request: ServiceRequest<'_, v1::MapsRequest>,
     ) -> ServiceResult<v1::MapsResponse> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.maps(caller_rights(&ctx), request.to_owned_message(), arrival);
+        let call = async {
+            let call = convert::call(request.request_id.to_owned(), arrival)?;
+            Ok(convert::maps_response(request.request_id.to_owned(), &self.node(&ctx).maps(call).await?))
+        };
         self.0.unary(Kind::Maps, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
@@ -120,7 +121,11 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
         request: ServiceRequest<'_, v1::ImportEtcdRequest>,
     ) -> ServiceResult<v1::ImportEtcdResponse> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.import_etcd(caller_rights(&ctx), request.to_owned_message(), arrival);
+        let call = async {
+            let call = convert::call(request.request_id.to_owned(), arrival)?;
+            self.node(&ctx).import_etcd(convert::import_etcd(request.to_owned_message()), call).await?;
+            Ok(v1::ImportEtcdResponse { request_id: request.request_id.to_owned() })
+        };
         self.0.unary(Kind::ImportEtcd, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
@@ -133,8 +138,8 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
         let message = request.to_owned_message();
         let call = async {
             let (txn, wait) = convert::txn_and_wait(message, arrival, self.0.node.limits())?;
-            let (request_id, answer) = self.0.write(caller_rights(&ctx), txn, wait).await?;
-            Ok(convert::txn_response(request_id, answer.into_txn()))
+            let answer = self.0.write(caller_rights(&ctx), txn, wait).await?;
+            Ok(convert::txn_response(request.request_id.to_owned(), answer.into_txn()))
         };
         self.0.unary(Kind::Txn, &ctx, request.request_id, arrival, pin!(call)).await
     }
@@ -190,7 +195,12 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
         request: ServiceRequest<'_, v1::OpenSessionRequest>,
     ) -> ServiceResult<v1::OpenSessionResponse> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.open_session(caller_rights(&ctx), request.to_owned_message(), arrival);
+        let call = async {
+            MapName::new(request.map)?;
+            let call = convert::call(request.request_id.to_owned(), arrival)?;
+            let opened = self.node(&ctx).open_session(call).await?;
+            Ok(convert::open_session_response(request.request_id.to_owned(), &opened))
+        };
         self.0.unary(Kind::OpenSession, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
@@ -211,7 +221,11 @@ impl<N: ReadAndWrite> v1::Cluster for Service<N> {
         request: ServiceRequest<'_, v1::MembersRequest>,
     ) -> ServiceResult<v1::MembersResponse> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.members(caller_rights(&ctx), request.to_owned_message(), arrival);
+        let call = async {
+            let call = convert::call(request.request_id.to_owned(), arrival)?;
+            let members = self.node(&ctx).members(call).await?;
+            Ok(v1::MembersResponse { request_id: request.request_id.to_owned(), ..members })
+        };
         self.0.unary(Kind::Members, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
@@ -233,7 +247,12 @@ impl<N: ReadAndWrite> v1::Cluster for Service<N> {
         let request_message = request.to_owned_message();
         let about = describe_addition(&request_message);
         let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.add_member(caller_rights(&ctx), request_message, arrival);
+        let call = async {
+            let call = convert::call(request.request_id.to_owned(), arrival)?;
+            let change = MembersChange::Add(convert::member_address(request_message)?);
+            self.node(&ctx).change_members(change, call).await?;
+            Ok(v1::AddMemberResponse { request_id: request.request_id.to_owned() })
+        };
         let call = self.0.audited(Kind::AddMember, &ctx, request.request_id, about, call);
         self.0.unary(Kind::AddMember, &ctx, request.request_id, arrival, pin!(call)).await
     }
@@ -244,7 +263,11 @@ impl<N: ReadAndWrite> v1::Cluster for Service<N> {
         request: ServiceRequest<'_, v1::RemoveMemberRequest>,
     ) -> ServiceResult<v1::RemoveMemberResponse> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.remove_member(caller_rights(&ctx), request.to_owned_message(), arrival);
+        let call = async {
+            let call = convert::call(request.request_id.to_owned(), arrival)?;
+            self.node(&ctx).change_members(MembersChange::Remove(NodeId(request.id)), call).await?;
+            Ok(v1::RemoveMemberResponse { request_id: request.request_id.to_owned() })
+        };
         let about = format!("server {}", request.id);
         let call = self.0.audited(Kind::RemoveMember, &ctx, request.request_id, about, call);
         self.0.unary(Kind::RemoveMember, &ctx, request.request_id, arrival, pin!(call)).await

@@ -27,7 +27,7 @@ impl<N: ReadAndWrite> Service<N> {
         let call = async {
             let call = convert::call(request_id.to_owned(), arrival)?;
             let (get, turn) = decode(self.0.node.limits())?;
-            let answer = self.0.node.authorize(caller_rights(ctx)).get_from_maps(get, turn, call).await?;
+            let answer = self.node(ctx).get_from_maps(get, turn, call).await?;
             let response;
             (response, taken) = convert_maps::get_response(request_id.to_owned(), answer);
             Ok(response)
@@ -44,7 +44,7 @@ impl<N: ReadAndWrite> Service<N> {
         message: v1::RangeCommitRequest,
     ) -> ServiceResult<v1::MultiCommitResponse> {
         let arrival = &self.0.arrival(ctx, request_id);
-        let node = self.0.node.authorize(caller_rights(ctx));
+        let node = self.node(ctx);
         // It ends unless the commit reaches the log.
         let turn = (message.turn != 0).then(|| node.adopt_turn(TurnId(message.turn))).flatten();
         let call = async {
@@ -118,7 +118,7 @@ impl<N: ReadAndWrite> v1::RangeTransactions for Service<N> {
         let call = async {
             let call = convert::call(request_id.clone(), arrival)?;
             let get = convert_maps::get(maps, ranges, self.0.node.limits())?;
-            let answer = self.0.node.authorize(caller_rights(&ctx)).get_from_maps(get, None, call).await?;
+            let answer = self.node(&ctx).get_from_maps(get, None, call).await?;
             Ok(convert_maps::range_get_response(request_id, answer))
         };
         self.0.unary(Kind::MultiGet, &ctx, request.request_id, arrival, pin!(call)).await
