@@ -94,80 +94,46 @@ impl Kind {
         }
     }
 
-    const ALL: [Self; 34] = [
-        Self::Get,
-        Self::Put,
-        Self::Delete,
-        Self::Txn,
-        Self::DropMap,
-        Self::Maps,
-        Self::Scan,
-        Self::ScanPage,
-        Self::Watch,
-        Self::WatchPage,
-        Self::Backup,
-        Self::OpenSession,
-        Self::Members,
-        Self::Status,
-        Self::AddMember,
-        Self::RemoveMember,
-        Self::Overview,
-        Self::Redis,
-        Self::EtcdRead,
-        Self::EtcdWrite,
-        Self::EtcdWait,
-        Self::ImportEtcd,
-        Self::Commit,
-        Self::Preview,
-        Self::Decode,
-        Self::Summary,
-        Self::ChangeEtcd,
-        Self::Settings,
-        Self::Time,
-        Self::SwapEtcd,
-        Self::Count,
-        Self::MultiGet,
-        Self::Hold,
-        Self::MultiCommit,
+    /// All calls with their names, in the order of the variants.
+    const ALL: [(Self, &str); 34] = [
+        (Self::Get, "Get"),
+        (Self::Put, "Put"),
+        (Self::Delete, "Delete"),
+        (Self::Txn, "Txn"),
+        (Self::DropMap, "DropMap"),
+        (Self::Maps, "Maps"),
+        (Self::Scan, "Scan"),
+        (Self::ScanPage, "ScanPage"),
+        (Self::Watch, "Watch"),
+        (Self::WatchPage, "WatchPage"),
+        (Self::Backup, "Backup"),
+        (Self::OpenSession, "OpenSession"),
+        (Self::Members, "Members"),
+        (Self::Status, "Status"),
+        (Self::AddMember, "AddMember"),
+        (Self::RemoveMember, "RemoveMember"),
+        (Self::Overview, "Overview"),
+        (Self::Redis, "Redis"),
+        (Self::EtcdRead, "EtcdRead"),
+        (Self::EtcdWrite, "EtcdWrite"),
+        (Self::EtcdWait, "EtcdWait"),
+        (Self::ImportEtcd, "ImportEtcd"),
+        (Self::Commit, "Commit"),
+        (Self::Preview, "Preview"),
+        (Self::Decode, "Decode"),
+        (Self::Summary, "Summary"),
+        (Self::ChangeEtcd, "ChangeEtcd"),
+        (Self::Settings, "Settings"),
+        (Self::Time, "Time"),
+        (Self::SwapEtcd, "SwapEtcd"),
+        (Self::Count, "Count"),
+        (Self::MultiGet, "MultiGet"),
+        (Self::Hold, "Hold"),
+        (Self::MultiCommit, "MultiCommit"),
     ];
 
     pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::Get => "Get",
-            Self::Put => "Put",
-            Self::Delete => "Delete",
-            Self::Txn => "Txn",
-            Self::DropMap => "DropMap",
-            Self::Maps => "Maps",
-            Self::Scan => "Scan",
-            Self::ScanPage => "ScanPage",
-            Self::Watch => "Watch",
-            Self::WatchPage => "WatchPage",
-            Self::Backup => "Backup",
-            Self::OpenSession => "OpenSession",
-            Self::Members => "Members",
-            Self::Status => "Status",
-            Self::AddMember => "AddMember",
-            Self::RemoveMember => "RemoveMember",
-            Self::Overview => "Overview",
-            Self::Redis => "Redis",
-            Self::EtcdRead => "EtcdRead",
-            Self::EtcdWrite => "EtcdWrite",
-            Self::EtcdWait => "EtcdWait",
-            Self::ImportEtcd => "ImportEtcd",
-            Self::Commit => "Commit",
-            Self::Preview => "Preview",
-            Self::Decode => "Decode",
-            Self::Summary => "Summary",
-            Self::ChangeEtcd => "ChangeEtcd",
-            Self::Settings => "Settings",
-            Self::Time => "Time",
-            Self::SwapEtcd => "SwapEtcd",
-            Self::Count => "Count",
-            Self::MultiGet => "MultiGet",
-            Self::Hold => "Hold",
-            Self::MultiCommit => "MultiCommit",
-        }
+        Self::ALL[self as usize].1
     }
 }
 
@@ -189,7 +155,7 @@ pub(crate) struct Meters {
 impl Meters {
     pub(crate) fn new(audit: Audit) -> Self {
         // Counters start at zero, since an alert on `rate` would miss one that appears with its first increment.
-        for (kind, code) in Kind::ALL.iter().flat_map(|kind| CODES.map(|code| (kind, code))) {
+        for (kind, code) in Kind::ALL.iter().flat_map(|(kind, _)| CODES.map(|code| (kind, code))) {
             failures(*kind, code).increment(0);
         }
         Self {
@@ -201,9 +167,8 @@ impl Meters {
             requests_refused: counter!("raftmap_front_requests_refused_total"),
             pipelines: gauge!("raftmap_front_pipelines"),
             watches: gauge!("raftmap_front_watches"),
-            answered: Kind::ALL
-                .map(|kind| counter!("raftmap_requests_answered_total", "call" => kind.name())),
-            seconds: Kind::ALL.map(|kind| histogram!("raftmap_request_seconds", "call" => kind.name())),
+            answered: Kind::ALL.map(|(_, name)| counter!("raftmap_requests_answered_total", "call" => name)),
+            seconds: Kind::ALL.map(|(_, name)| histogram!("raftmap_request_seconds", "call" => name)),
         }
     }
 
@@ -295,7 +260,7 @@ fn call_at(path: &str) -> Option<&'static str> {
         ("Transactions" | "RangeTransactions", "Commit") => Kind::MultiCommit.name(),
         (_, method) => method,
     };
-    Kind::ALL.map(Kind::name).into_iter().chain(["Pipeline"]).find(|name| *name == method)
+    Kind::ALL.map(|(_, name)| name).into_iter().chain(["Pipeline"]).find(|name| *name == method)
 }
 
 fn failures(kind: Kind, code: Code) -> Counter {
@@ -320,5 +285,17 @@ impl GaugeGuard {
 impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.0.decrement(1.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_call_has_the_name_of_its_variant() {
+        for (kind, _) in Kind::ALL {
+            assert_eq!(kind.name(), format!("{kind:?}"));
+        }
     }
 }
