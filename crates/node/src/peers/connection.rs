@@ -88,12 +88,7 @@ impl Connection {
             .handshake(MeteredSocket { io, stats: Arc::clone(&stats) })
             .await?;
         let pings = connection.ping_pong().expect("the pings of a new connection were not taken yet");
-        let driver = drive(
-            connection,
-            detect_silence(pings, Arc::clone(&stats), limits.ping_interval, limits.pings_missed_max),
-            Arc::clone(&stats),
-        );
-        Ok((Self::spawn(driver, CancellationToken::new(), &stats), requests))
+        Ok((Self::spawn(connection, pings, CancellationToken::new(), stats, limits), requests))
     }
 
     /// Starts HTTP/2 on a connection that this server accepted. Its first call is returned; further ones are refused.
@@ -120,21 +115,27 @@ impl Connection {
         let (calls, first_call) = mpsc::channel(1);
         let finish = CancellationToken::new();
         let served = serve(connection, calls, finish.clone());
-        let driver = drive(
-            served,
-            detect_silence(pings, Arc::clone(&stats), limits.ping_interval, limits.pings_missed_max),
-            Arc::clone(&stats),
-        );
-        Ok((Self::spawn(driver, finish, &stats), first_call))
+        Ok((Self::spawn(served, pings, finish, stats, limits), first_call))
     }
 
+    /// Drives HTTP/2 in a task, until it ends or the other side stops responding.
     fn spawn(
-        driver: impl Future<Output = Result<(), Lost>> + Send + 'static,
+        connection: impl Future<Output = Result<(), h2::Error>> + Send + 'static,
+        pings: PingPong,
         finish: CancellationToken,
-        stats: &SocketStats,
+        stats: Arc<SocketStats>,
+        limits: &PeerLimits,
     ) -> Self {
-        let driver = AbortOnDropHandle::new(tokio::spawn(driver));
-        Self::Http2 { driver, finish, arrivals: Arc::clone(&stats.arrivals) }
+        let arrivals = Arc::clone(&stats.arrivals);
+        let silence =
+            detect_silence(pings, Arc::clone(&stats), limits.ping_interval, limits.pings_missed_max);
+        let driver = tokio::spawn(async move {
+            tokio::select! {
+                result = connection => result.map_err(|error| stats.lost(&error)),
+                silence = silence => Err(Lost::Silent(silence)),
+            }
+        });
+        Self::Http2 { driver: AbortOnDropHandle::new(driver), finish, arrivals }
     }
 
     pub(super) fn arrivals(&self) -> Arc<Arrivals> {
@@ -155,25 +156,14 @@ impl Connection {
         }
     }
 
-    /// Why the connection was lost, if it was. The error of the stream may not say so.
-    pub(super) async fn lost(self) -> Option<Lost> {
-        let Self::Http2 { driver, .. } = self else { return None };
+    /// Why the connection was lost, or else `otherwise`. The error of the stream may not say so.
+    pub(super) async fn why_lost(self, otherwise: String) -> String {
+        let Self::Http2 { driver, .. } = self else { return otherwise };
         // Streams fail before the driver has ended.
         match timeout(CLOSE_TIMEOUT, driver).await {
-            Ok(Ok(Err(lost))) => Some(lost),
-            _ => None,
+            Ok(Ok(Err(lost))) => lost.to_string(),
+            _ => otherwise,
         }
-    }
-}
-
-async fn drive(
-    connection: impl Future<Output = Result<(), h2::Error>>,
-    silence: impl Future<Output = Duration>,
-    stats: Arc<SocketStats>,
-) -> Result<(), Lost> {
-    tokio::select! {
-        result = connection => result.map_err(|error| stats.lost(&error)),
-        silence = silence => Err(Lost::Silent(silence)),
     }
 }
 

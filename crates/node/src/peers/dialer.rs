@@ -54,7 +54,7 @@ pub(super) async fn run<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, peer: Arc<Peer
                 }
             }
             Err(error) => {
-                peer.meters.dial_failed();
+                peer.meters.dials_failed.increment(1);
                 let reason = error.to_string();
                 let refused = matches!(error, HandshakeError::Refused(_) | HandshakeError::RefusedBy { .. });
                 peer.set_trouble(&reason, refused);
@@ -147,7 +147,7 @@ pub(super) async fn greet(
             Err(HandshakeError::Rival(rival))
         }
         Err(CallError::Broken(error)) => {
-            let reason = connection.lost().await.map_or_else(|| error.to_string(), |lost| lost.to_string());
+            let reason = connection.why_lost(error.to_string()).await;
             Err(broken(format!("{reason}{}", net.security.hint())))
         }
     }

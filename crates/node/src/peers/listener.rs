@@ -95,10 +95,7 @@ async fn handshake(
         Connection::of_accepted(io, &net.limits).await.map_err(|lost| hinted(lost.to_string()))?;
     match calls.recv().await {
         Some(call) => accept_call(net, address, connection, call, authentication).await,
-        None => {
-            let lost = connection.lost().await;
-            Err(hinted(lost.map_or_else(|| "closed without a request".to_owned(), |lost| lost.to_string())))
-        }
+        None => Err(hinted(connection.why_lost("closed without a request".to_owned()).await)),
     }
 }
 
@@ -164,7 +161,8 @@ async fn exchange_hellos(
                         net.end_with(connection, writer, Frame::Rival(rival.clone())).await;
                         return Err(HandshakeError::Rival(rival));
                     }
-                    let connected = net.send_hello(hello.member.node_id, &mut writer).await;
+                    let connected =
+                        net.send_small(&mut writer, Frame::Hello(net.hello(hello.member.node_id))).await;
                     connected.map_err(|error| HandshakeError::Broken(error.to_string()))?;
                     return Ok(PeerConnection { rpc, hello, address, connection, reader, writer, trust });
                 }
@@ -187,12 +185,7 @@ async fn exchange_hellos(
                 refusal,
             });
         }
-        Err(error) => {
-            let lost = connection.lost().await;
-            return Err(HandshakeError::Broken(
-                lost.map_or_else(|| error.to_string(), |lost| lost.to_string()),
-            ));
-        }
+        Err(error) => return Err(HandshakeError::Broken(connection.why_lost(error.to_string()).await)),
     };
     Err(net.refuse(connection, writer, reason).await)
 }

@@ -23,6 +23,7 @@ use metrics::{Counter, Gauge, counter, gauge};
 use raftmap_raft::NodeId;
 
 /// Handles of the metrics of one peer, looked up once.
+#[derive(Debug)]
 pub(super) struct Meters {
     connected: Gauge,
     connections: Counter,
@@ -32,17 +33,18 @@ pub(super) struct Meters {
     received_frames: Counter,
     dropped: [Counter; 3],
     dropped_batches: AtomicU64,
-    dials_failed: Counter,
+    pub(super) dials_failed: Counter,
     pub(super) snapshots_sent: SnapshotMeters,
     pub(super) snapshots_received: SnapshotMeters,
 }
 
 /// Handles of the metrics of snapshots in one direction.
+#[derive(Debug)]
 pub(super) struct SnapshotMeters {
-    bytes: Counter,
-    begun: Counter,
-    finished: Counter,
-    failed: Counter,
+    pub(super) bytes: Counter,
+    pub(super) begun: Counter,
+    pub(super) finished: Counter,
+    pub(super) failed: Counter,
 }
 
 /// Why a batch was not sent.
@@ -102,10 +104,6 @@ impl Meters {
     pub(super) fn dropped_batches(&self) -> u64 {
         self.dropped_batches.load(Ordering::Relaxed)
     }
-
-    pub(super) fn dial_failed(&self) {
-        self.dials_failed.increment(1);
-    }
 }
 
 impl SnapshotMeters {
@@ -119,31 +117,9 @@ impl SnapshotMeters {
             failed: counter("raftmap_peer_snapshots_failed_total"),
         }
     }
-
-    pub(super) fn bytes(&self, bytes: usize) {
-        self.bytes.increment(bytes as u64);
-    }
-
-    pub(super) fn begun(&self) {
-        self.begun.increment(1);
-    }
-
-    pub(super) fn finished(&self) {
-        self.finished.increment(1);
-    }
-
-    pub(super) fn failed(&self) {
-        self.failed.increment(1);
-    }
 }
 
 /// Counts an accepted connection that failed before the server was identified.
 pub(super) fn handshake_failed() {
     counter!("raftmap_peer_strangers_total").increment(1);
-}
-
-impl std::fmt::Debug for Meters {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Meters").field("dropped_batches", &self.dropped_batches).finish_non_exhaustive()
-    }
 }

@@ -95,7 +95,7 @@ use self::pending_handshakes::PendingHandshakes;
 use self::snapshot_state::cache::SnapshotCache;
 use self::snapshot_state::copying::CopyStatusSender;
 use self::snapshot_state::pacer::Pacer;
-use self::snapshots::{Fetch, FetchTarget};
+use self::snapshots::{Fetch, Plan};
 
 pub(crate) use self::contacts::Contacts;
 pub use self::events::{PeerEvent, PeerInfo, PeerSink, Refusal, Room, SinkClosed};
@@ -157,27 +157,17 @@ impl Peers {
         sink: impl PeerSink,
         source: impl SnapshotSource,
     ) -> Self {
-        let PeersConfig {
-            cluster_id,
-            member,
-            client_address,
-            redis_address,
-            etcd_url,
-            damaged,
-            members,
-            security,
-            limits,
-        } = config;
+        let limits = config.limits;
         let (callbacks, callback_requests) = mpsc::channel(callbacks::BACKLOG);
         let net = Arc::new(Net {
-            cluster_id,
-            member,
-            client_address,
-            redis_address,
-            etcd_url,
+            cluster_id: config.cluster_id,
+            member: config.member,
+            client_address: config.client_address,
+            redis_address: config.redis_address,
+            etcd_url: config.etcd_url,
             peer_address: RwLock::default(),
-            damaged: AtomicBool::new(damaged),
-            security,
+            damaged: AtomicBool::new(config.damaged),
+            security: config.security,
             pending_handshakes: PendingHandshakes::new(limits.handshakes_max),
             source: Arc::new(source),
             cache: SnapshotCache::new(limits.snapshots_max),
@@ -212,7 +202,7 @@ impl Peers {
             dialing.tasks.spawn_on(dialer, &handle);
         };
         let this = Self { net, dial: Box::new(dial), accept: Box::new(accept) };
-        this.locate(members);
+        this.locate(config.members);
         this
     }
 
@@ -276,7 +266,7 @@ impl Peers {
         dir: PathBuf,
         options: DiskOptions,
     ) -> impl Future<Output = Result<SnapshotHeader, FetchError>> + Send + use<> {
-        Fetch::run(Arc::clone(&self.net), FetchTarget { from, at_least, group, dir, options })
+        Fetch::run(Arc::clone(&self.net), from, Plan { group, at_least, dir, options })
     }
 
     /// Copies one row from another server.

@@ -132,11 +132,6 @@ impl Net {
         self.security.check_holder(trust, source, known_address.as_ref().unwrap_or(&hello.peer_address)).await
     }
 
-    /// Sends this server's hello to `peer`.
-    pub(super) async fn send_hello(&self, peer: NodeId, writer: &mut FrameWriter) -> Result<(), StreamError> {
-        self.send_small(writer, Frame::Hello(self.hello(peer))).await
-    }
-
     /// Sends the other side a refusal, and waits briefly until it disconnects.
     pub(super) async fn refuse(
         &self,
@@ -255,7 +250,7 @@ async fn log_and_close(net: &Net, peer: &Peer, address: SocketAddr, connection: 
             warn!(%peer, %address, reason, "the peer refused this server")
         }
         Ended::Broken(reason) => {
-            let reason = connection.lost().await.map_or(reason, |lost| lost.to_string());
+            let reason = connection.why_lost(reason).await;
             warn!(%peer, %address, reason, "the connection was lost");
         }
         Ended::Stopped => tokio::select! {

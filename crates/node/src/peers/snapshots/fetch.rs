@@ -1,11 +1,9 @@
 //! Fetches a snapshot from another server, and reconnects when the connection is lost.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
-use raftmap_raft::{GroupId, LogIndex, NodeId};
+use raftmap_raft::NodeId;
 use raftmap_state::{SnapshotError, SnapshotHeader};
-use raftmap_state_disk::DiskOptions;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tracing::info;
 
@@ -26,16 +24,6 @@ use crate::tls::renewal::Trust;
 
 /// Maximum number of times that a copy is started from the beginning.
 const STARTS_MAX: u32 = 5;
-
-/// The snapshot to fetch, and where to store it.
-#[derive(Clone, Debug)]
-pub(in crate::peers) struct FetchTarget {
-    pub(in crate::peers) from: NodeId,
-    pub(in crate::peers) at_least: LogIndex,
-    pub(in crate::peers) group: GroupId,
-    pub(in crate::peers) dir: PathBuf,
-    pub(in crate::peers) options: DiskOptions,
-}
 
 /// A snapshot that is being fetched.
 pub(in crate::peers) struct Fetch<'a> {
@@ -68,11 +56,10 @@ impl<'a> Fetch<'a> {
     /// Fetches the snapshot. If that fails, the directory is removed.
     pub(in crate::peers) async fn run(
         net: Arc<Net>,
-        target: FetchTarget,
+        from: NodeId,
+        plan: Plan,
     ) -> Result<SnapshotHeader, FetchError> {
-        let FetchTarget { from, at_least, group, dir, options } = target;
         let peer = &*net.peer(from).ok_or(FetchError::Unknown(from))?;
-        let plan = Plan { group, at_least, dir, options };
         let mut fetch = Fetch {
             net: &net,
             peer,
@@ -85,27 +72,24 @@ impl<'a> Fetch<'a> {
             last_chunk_at: Instant::now(),
         };
         let began = Instant::now();
-        info!(peer = %from, %at_least, "fetching a snapshot");
-        peer.meters.snapshots_received.begun();
+        info!(peer = %from, at_least = %fetch.plan.at_least, "fetching a snapshot");
+        peer.meters.snapshots_received.begun.increment(1);
         let fetched = tokio::select! {
             fetched = fetch.attempts() => fetched,
             () = net.stop.cancelled() => Err(FetchError::Stopped),
         };
-        if let Some(install) = fetch.install.take() {
-            // Waits until the directory is removed.
-            drop(install.end().await);
-        }
+        fetch.discard().await;
         let (bytes, seconds) = (fetch.bytes, began.elapsed().as_secs_f64());
         match &fetched {
             Ok(header) => {
-                peer.meters.snapshots_received.finished();
+                peer.meters.snapshots_received.finished.increment(1);
                 #[expect(clippy::cast_precision_loss, reason = "for people to read")]
                 let mib_per_second = bytes as f64 / f64::from(1 << 20) / seconds;
                 let index = header.applied.position.index;
                 info!(peer = %from, %index, bytes, seconds, mib_per_second, "snapshot received");
             }
             Err(error) => {
-                peer.meters.snapshots_received.failed();
+                peer.meters.snapshots_received.failed.increment(1);
                 net.copy_failure.send_replace(Some((from, error.to_string())));
                 info!(peer = %from, bytes, seconds, %error, "fetching a snapshot failed");
             }
@@ -122,9 +106,7 @@ impl<'a> Fetch<'a> {
                 Ok(header) => return Ok(header),
                 Err(Unfinished::Broken(reason)) => reason,
                 Err(Unfinished::Corrupted(reason)) => {
-                    if let Some(install) = self.install.take() {
-                        drop(install.end().await);
-                    }
+                    self.discard().await;
                     if self.starts >= STARTS_MAX {
                         let (from, times) = (self.peer.id, self.starts);
                         return Err(FetchError::Restarted { from, times, last: reason });
@@ -146,6 +128,13 @@ impl<'a> Fetch<'a> {
                 });
             }
             sleep(wait).await;
+        }
+    }
+
+    /// Ends an unfinished installation, and waits until its directory is removed.
+    async fn discard(&mut self) {
+        if let Some(install) = self.install.take() {
+            drop(install.end().await);
         }
     }
 
@@ -208,9 +197,7 @@ impl<'a> Fetch<'a> {
 
     /// Starts from the beginning, with an empty store.
     async fn begin(&mut self, total_bytes: u64) -> Result<(), FetchError> {
-        if let Some(install) = self.install.take() {
-            drop(install.end().await);
-        }
+        self.discard().await;
         self.starts += 1;
         if self.starts > STARTS_MAX {
             let last = "the other server could not resume the transfer".to_owned();
@@ -256,7 +243,7 @@ impl<'a> Fetch<'a> {
                     install.take(chunk).await;
                     self.bytes += bytes as u64;
                     self.progress.received(bytes);
-                    self.peer.meters.snapshots_received.bytes(bytes);
+                    self.peer.meters.snapshots_received.bytes.increment(bytes as u64);
                     // Set only now, because waiting for this server's own disk does not count as the peer's silence.
                     self.last_chunk_at = Instant::now();
                 }

@@ -13,11 +13,11 @@ use tracing::error;
 
 /// The snapshot to install, and its directory.
 #[derive(Clone, Debug)]
-pub(super) struct Plan {
-    pub(super) group: GroupId,
-    pub(super) at_least: LogIndex,
-    pub(super) dir: PathBuf,
-    pub(super) options: DiskOptions,
+pub(in crate::peers) struct Plan {
+    pub(in crate::peers) group: GroupId,
+    pub(in crate::peers) at_least: LogIndex,
+    pub(in crate::peers) dir: PathBuf,
+    pub(in crate::peers) options: DiskOptions,
 }
 
 /// A store that is being filled. That writes to disk, so it has its own thread. Dropping this ends the thread, which

@@ -30,7 +30,8 @@ use std::time::Duration;
 use raftmap_raft::{LogIndex, NodeId};
 use raftmap_state::{EngineError, SnapshotError, StateError};
 
-pub(super) use self::fetch::{Fetch, FetchTarget};
+pub(super) use self::fetch::Fetch;
+pub(super) use self::install::Plan;
 pub(super) use self::serve::serve;
 
 /// Why fetching a snapshot failed. Its directory is removed.

@@ -97,7 +97,7 @@ async fn send_snapshot(net: &Net, peer: &Peer, connected: PeerConnection) {
         Ok(()) => connection.finish(net.limits.snapshot_silence_max).await,
         Err(send_error) => {
             warn!(peer = %peer.id, %address, reason = %send_error, "sending the snapshot failed");
-            peer.meters.snapshots_sent.failed();
+            peer.meters.snapshots_sent.failed.increment(1);
             match send_error {
                 SendError::Denied(denied) => {
                     let frame = Frame::Snapshot(SnapshotFrame::Denied(denied));
@@ -167,7 +167,7 @@ impl Sending<'_> {
         request: SnapshotRequest,
     ) -> Result<(), SendError> {
         let began = Instant::now();
-        self.meters().begun();
+        self.meters().begun.increment(1);
         let Begun { view, mut chunks, resumed } = self.begin(entry, request).await?;
         let index = view.reader.header().applied.position.index;
         info!(peer = %self.peer.id, %index, resumed, "sending a snapshot");
@@ -192,7 +192,7 @@ impl Sending<'_> {
             }
         }
         self.writer.end(Status::Ok).await?;
-        self.meters().finished();
+        self.meters().finished.increment(1);
         let seconds = began.elapsed().as_secs_f64();
         info!(peer = %self.peer.id, %index, bytes = self.bytes, seconds, "snapshot sent");
         Ok(())
@@ -262,7 +262,7 @@ impl Sending<'_> {
         let bytes = frame.len();
         with_read_timeout(self.net.limits.snapshot_silence_max, self.writer.send(frame)).await?;
         self.bytes += bytes as u64;
-        self.meters().bytes(bytes);
+        self.meters().bytes.increment(bytes as u64);
         Ok(())
     }
 
