@@ -20,7 +20,7 @@ pub use self::requests::{
     ProposeValueInput, ReadOptions, ScanInput, ScanPages, TransactInput, WatchInput, WatchPages, Watching,
     WriteInput,
 };
-pub(crate) use self::requests::{check_ordinary, random_session_id};
+pub(crate) use self::requests::{check_ordinary, random_id};
 
 /// Whether the leader knows the log of this member. To a new leader that has had no response, it looks empty.
 pub(crate) fn has_responded(by_leader: &v1::MemberStatus) -> bool {

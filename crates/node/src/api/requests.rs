@@ -10,8 +10,8 @@ use raftmap_raft::{LogIndex, NodeId};
 use raftmap_state::internal::check_headers;
 use raftmap_state::validate::{InvalidRequest, RequestLimits};
 use raftmap_state::{
-    Delete, Get, GetAnswer, MapName, MemberAddress, Put, Scan, SessionId, SessionTag, TraceContext, Txn,
-    Watch, WatchPage, WriteRequest,
+    Delete, Get, GetAnswer, MapName, MemberAddress, Put, Scan, SessionTag, TraceContext, Txn, Watch,
+    WatchPage, WriteRequest,
 };
 
 use super::cursor::ScanPage;
@@ -269,10 +269,9 @@ pub struct Backup {
     pub bytes_expected: u64,
 }
 
-/// Generates a random ID for a new session, which nobody can guess.
-pub(crate) fn random_session_id() -> Result<SessionId, Failure> {
-    let random = crate::random::random_u64().map_err(|error| {
+/// A random number that nobody can guess, for the ID of a session, a turn or a stage.
+pub(crate) fn random_id() -> Result<u64, Failure> {
+    crate::random::random_u64().map_err(|error| {
         Failure::not_applied(Code::NodeUnfit, format!("this server cannot read random numbers: {error}"))
-    })?;
-    Ok(SessionId::random(random))
+    })
 }

@@ -31,12 +31,11 @@ impl Node {
         has_elements: bool,
     ) -> Result<NodeCursor, Failure> {
         let state = self.state()?;
-        let held = Arc::clone(&state);
-        let rows = self.blocking(move || match has_elements {
+        let rows = self.read_state(&state, move |held| match has_elements {
             true => held.reader.scan_with_elements(&map, &scan),
             false => held.reader.scan_map(&map, &scan),
         });
-        let rows = rows.await?.map_err(|error| self.state_failed(error))?;
+        let rows = rows.await?;
         let (state, rows) = (Arc::downgrade(&state), self.shared.state.lend((rows, state)));
         Ok(NodeCursor { node: self.clone(), state, rows: Some(rows), count: KeyCount::default() })
     }

@@ -9,8 +9,7 @@ use raftmap_state::{Answer, Commit, MapName, PackedTxn, Part, StageId, Staging, 
 
 use super::Node;
 use super::own_writes::Retries;
-use crate::api::{Call, Code, Failure, FailureOutcome, by_deadline};
-use crate::random::random_u64;
+use crate::api::{Call, Code, Failure, FailureOutcome, by_deadline, random_id};
 
 /// More than a command needs for its time, trace, session and map.
 pub(super) const COMMAND_HEAD_BYTES: usize = 512;
@@ -106,11 +105,7 @@ impl Node {
         mut maps: Vec<MapName>,
         call: impl Fn() -> Call + Send + Sync,
     ) -> Result<Commit, Failure> {
-        let random = || {
-            let reason = |error| format!("this server cannot read random numbers: {error}");
-            random_u64().map(u128::from).map_err(|error| Failure::not_applied(Code::NodeUnfit, reason(error)))
-        };
-        let stage = StageId(random()? << 64 | random()?);
+        let stage = StageId(u128::from(random_id()?) << 64 | u128::from(random_id()?));
         let staging = Staging { stage, part_bytes_max: self.part_bytes_max(), keep_ms: KEEP_MS };
         let split = move || {
             let mut commit = write.into();

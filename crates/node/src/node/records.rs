@@ -132,8 +132,6 @@ impl Node {
     /// Fails as a get does.
     pub async fn read_maps(&self, options: ReadOptions, call: Call) -> Result<Vec<MapName>, Failure> {
         self.await_readable(options, call).await?;
-        let state = self.state()?;
-        let maps = self.blocking(move || state.reader.maps()).await?;
-        maps.map_err(|error| self.state_failed(error))
+        self.read_state(&self.state()?, |state| state.reader.maps()).await
     }
 }

@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 use raftmap_client::with_causes;
 use raftmap_raft::NodeId;
 use raftmap_replica::Event;
-use raftmap_state::StateError;
-use raftmap_state_disk::{DamagedValue, DiskEngine, Repair};
+use raftmap_state_disk::{DamagedValue, Repair};
 
 use super::{Node, Shared};
 use crate::api::Failure;
@@ -64,7 +63,7 @@ impl Node {
         state: &Arc<StateHandle>,
         named: &mut BTreeSet<DamagedValue>,
     ) -> Result<usize, Failure> {
-        let values = self.in_engine(state, |engine| Ok(engine.damaged_values(ROUND_VALUES_MAX)?)).await?;
+        let values = self.read_state(state, |it| Ok(it.engine.damaged_values(ROUND_VALUES_MAX)?)).await?;
         let mut new = values.clone();
         new.retain(|value| named.len() < NAMED_VALUES_MAX && named.insert(value.clone()));
         let mut others = self.replica_status().await?.membership.all();
@@ -73,7 +72,7 @@ impl Node {
             true => "it cannot be read until it is set again or deleted; all other keys work",
             false => "copying it from another server",
         };
-        for loss in self.in_engine(state, move |engine| engine.losses(&new)).await? {
+        for loss in self.read_state(state, move |it| it.engine.losses(&new)).await? {
             tracing::error!("{loss} is damaged on this server's disk: {remedy}");
         }
         let mut repaired = 0;
@@ -106,7 +105,7 @@ impl Node {
             best = best.max(match copy {
                 Ok(copy) => {
                     let (value, index) = (value.clone(), copy.applied);
-                    match self.in_engine(state, move |engine| Ok(engine.repair(&value, copy))).await? {
+                    match self.read_state(state, move |it| Ok(it.engine.repair(&value, copy))).await? {
                         Ok(Repair::Done) => return Ok(Answer::Repaired),
                         Ok(Repair::Behind) => Answer::NotNow,
                         Ok(Repair::Replaced) => Answer::Replaced,
@@ -128,14 +127,5 @@ impl Node {
             });
         }
         Ok(best)
-    }
-
-    async fn in_engine<T: Send + 'static>(
-        &self,
-        state: &Arc<StateHandle>,
-        work: impl FnOnce(&DiskEngine) -> Result<T, StateError> + Send + 'static,
-    ) -> Result<T, Failure> {
-        let state = Arc::clone(state);
-        self.blocking(move || work(&state.engine)).await?.map_err(|error| self.state_failed(error))
     }
 }

@@ -19,7 +19,7 @@ use super::Node;
 use crate::api::map_txns::{ClientTurn, MultiCommit, MultiGet, MultiGetAnswer, WantedTurn};
 use crate::api::{
     Backend, Backup, Call, Checked, Code, Consistency, Cursor, Failure, FailureOutcome, GetValueInput,
-    MapsView, MembersChange, ReadAndWrite, ReadOptions, ScanInput, WatchPages, WriteInput, random_session_id,
+    MapsView, MembersChange, ReadAndWrite, ReadOptions, ScanInput, WatchPages, WriteInput, random_id,
 };
 use crate::memory;
 use crate::runtime::{Callback, NodeError, Reply, StateHandle};
@@ -36,12 +36,16 @@ impl Backend for Node {
     }
 
     fn crowding_views(&self) -> Option<Instant> {
-        self.shared.state.opened()?.engine.crowding_views(memory::limit_bytes() / VIEWS_MEMORY_DIVISOR)
+        self.snapshots_keeping(memory::limit_bytes() / VIEWS_MEMORY_DIVISOR)
     }
 
     async fn submit_write(&self, write: Checked<WriteInput>) -> Result<Answer, Failure> {
         let (write, call) = self.split_write(write);
-        self.write(self.checked_now(write), call).await
+        if self.needs_staging(&write.request) {
+            // Boxed, so that the future of other writes is small.
+            return Box::pin(self.write_staged(write, self.guard(), call)).await;
+        }
+        self.write_entry(self.checked_now(write), call).await
     }
 
     async fn submit_waiting(&self, write: Checked<WriteInput>, wait: Duration) -> Result<Answer, Failure> {
@@ -199,7 +203,7 @@ impl Backend for Node {
     }
 
     async fn open_session_as(&self, session_id: SessionId, call: Call) -> Result<SessionOpened, Failure> {
-        match self.write(RequestKind::OpenSession(session_id), call).await? {
+        match self.write_entry(RequestKind::OpenSession(session_id), call).await? {
             Answer::SessionOpened(opened) => Ok(opened),
             other => unreachable!("the result of opening a session is {other:?}"),
         }
@@ -245,7 +249,7 @@ impl ReadAndWrite for Node {
     }
 
     async fn open_session(&self, call: Call) -> Result<SessionOpened, Failure> {
-        self.open_session_as(random_session_id()?, call).await
+        self.open_session_as(SessionId::random(random_id()?), call).await
     }
 
     async fn members(&self, _: Call) -> Result<v1::MembersResponse, Failure> {
@@ -275,16 +279,6 @@ impl ReadAndWrite for Node {
 impl Node {
     pub(super) fn state(&self) -> Result<Arc<StateHandle>, Failure> {
         self.shared.state.opened().ok_or_else(|| self.stopped_failure(FailureOutcome::NotApplied))
-    }
-
-    pub(super) async fn write(&self, kind: RequestKind, call: Call) -> Result<Answer, Failure> {
-        let (write, guard) = match kind {
-            RequestKind::Write(write) if self.needs_staging(&write.request) => (write, None),
-            RequestKind::Guarded(write, guard) if self.needs_staging(&write.request) => (write, Some(guard)),
-            kind => return self.write_entry(kind, call).await,
-        };
-        // Boxed, so that the future of other writes is small.
-        Box::pin(self.write_staged(write, guard, call)).await
     }
 
     /// Writes one log entry.
@@ -359,6 +353,16 @@ impl Node {
         };
         let read = tokio::task::spawn_blocking(read).await;
         read.map(|(result, _reserved)| result).map_err(|_| self.stopped_failure(FailureOutcome::NotApplied))
+    }
+
+    /// Runs `read` on a thread that may block. If it fails, see [`Self::state_failed`].
+    pub(super) async fn read_state<T: Send + 'static>(
+        &self,
+        state: &Arc<StateHandle>,
+        read: impl FnOnce(&StateHandle) -> Result<T, StateError> + Send + 'static,
+    ) -> Result<T, Failure> {
+        let state = Arc::clone(state);
+        self.blocking(move || read(&state)).await?.map_err(|error| self.state_failed(error))
     }
 
     /// Stops the node, because its engine cannot be read. A damaged value fails only the request that needs it, and

@@ -1,5 +1,6 @@
 //! Starts a node: opens its data, connects to the other servers, and starts its threads.
 
+use std::net::{SocketAddr, TcpListener as StdListener};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::time::Instant;
@@ -9,6 +10,7 @@ use raftmap_log::{Identity, Log, RealDisk};
 use raftmap_raft::{Membership, NodeId, StateId};
 use raftmap_replica::{StateWorker, member_of};
 use raftmap_state_disk::DiskEngine;
+use tokio::net::TcpListener;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use tokio::task;
@@ -26,7 +28,7 @@ use super::{
 };
 use crate::access::tls::config::Credentials;
 use crate::access::tls::identity::cluster_id;
-use crate::peers::{DescribeCluster, PeerLimits, PeersConfig, Security};
+use crate::peers::{DescribeCluster, PeerLimits, Peers, PeersConfig, Security};
 use crate::runtime::{
     AddressBook, ClusterClock, Driver, DriverHandles, DropProgress, Failstop, FetchWorker, FormationKeeper,
     Inbox, InboxReceiver, IntegrityScanner, LogQueues, LogThread, Meters, NodeError, Published, Runtimes,
@@ -145,12 +147,13 @@ fn connect(
         peers_config.redis_address = address;
     }
     let (redis_address, etcd_url) = (peers_config.redis_address.clone(), peers_config.etcd_url.clone());
-    let (runtimes, address) = (Runtimes::start(Threading::for_cores(config.cores))?, config.peer_listen);
-    let peers = runtimes
-        .listen(address, peers_config, addresses.presence(), inbox.clone(), source)
-        .map_err(|source| StartFailure::Listen { address, source })?;
+    let runtimes = Runtimes::start(Threading::for_cores(config.cores))?;
+    let peer_runtime = runtimes.peers();
+    let _inside = peer_runtime.enter();
+    let peers =
+        Peers::start(peers_config, addresses.presence(), bind(config.peer_listen)?, inbox.clone(), source);
     for address in more_addresses {
-        runtimes.also_listen(address, &peers).map_err(|source| StartFailure::Listen { address, source })?;
+        peers.also_listen(bind(address)?);
     }
     Ok(Shared {
         identity: identity.clone(),
@@ -196,6 +199,15 @@ fn connect(
         shut_down: AtomicBool::new(false),
         client: OnceLock::new(),
     })
+}
+
+/// The listener belongs to the current runtime.
+fn bind(address: SocketAddr) -> Result<TcpListener, StartFailure> {
+    let listener = StdListener::bind(address).and_then(|listener| {
+        listener.set_nonblocking(true)?;
+        TcpListener::from_std(listener)
+    });
+    listener.map_err(|source| StartFailure::Listen { address, source })
 }
 
 fn security(config: &NodeConfig, identity: &Identity) -> Result<Security, StartFailure> {

@@ -80,18 +80,10 @@ impl Node {
     /// # Errors
     /// Fails if the node has stopped.
     pub async fn first_keys(&self, map: MapName, range: KeyRange, limit: u32) -> Result<Vec<Bytes>, Failure> {
-        let (state, scan) = (
-            self.state()?,
-            Scan { start: range.start, end: range.end, limit, reverse: false, keys_only: true },
-        );
-        let page =
-            self.blocking(move || state.reader.scan_with_timers(&map, &scan)?.next_page(u64::MAX)).await?;
-        Ok(page
-            .map_err(|error| self.state_failed(error))?
-            .records
-            .into_iter()
-            .map(|record| record.key)
-            .collect())
+        let scan = Scan { start: range.start, end: range.end, limit, reverse: false, keys_only: true };
+        let read = move |state: &StateHandle| state.reader.scan_with_timers(&map, &scan)?.next_page(u64::MAX);
+        let page = self.read_state(&self.state()?, read).await?;
+        Ok(page.records.into_iter().map(|record| record.key).collect())
     }
 
     /// Waits until the state can be read with these options, and opens a view of it.

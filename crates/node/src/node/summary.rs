@@ -57,9 +57,10 @@ impl Node {
 
     /// `None` if a read has failed, or the node has stopped.
     async fn count_all(&self, state: Arc<StateHandle>) -> Option<u64> {
-        let maps = self.blocking(move || state.reader.maps()).await.ok()?;
+        let maps = self.read_state(&state, |state| state.reader.maps()).await.ok()?;
+        drop(state);
         let mut keys = 0;
-        for map in maps.map_err(|error| self.state_failed(error)).ok()? {
+        for map in maps {
             keys += self.count_local_keys(map).await.ok()?.keys;
         }
         Some(keys)

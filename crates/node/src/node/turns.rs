@@ -16,8 +16,7 @@ use super::Node;
 use super::large_writes::call;
 use super::own_writes::Retries;
 use crate::api::map_txns::ClientTurn;
-use crate::api::{Call, Code, Consistency, Failure, FailureOutcome, ReadOptions};
-use crate::random::random_u64;
+use crate::api::{Call, Consistency, Failure, FailureOutcome, ReadOptions, random_id};
 
 const SILENCE_MAX: Duration = Duration::from_millis(TURN_SILENCE_MS_MAX);
 /// How often a turn is continued within that time.
@@ -33,10 +32,8 @@ pub struct HeldTurn {
 }
 
 pub(super) fn new_turn_id() -> Result<TurnId, Failure> {
-    let reason = |error| format!("this server cannot read random numbers: {error}");
-    let random = random_u64().map_err(|error| Failure::not_applied(Code::NodeUnfit, reason(error)))?;
     // For clients, 0 stands for no turn.
-    Ok(TurnId(random.max(1)))
+    Ok(TurnId(random_id()?.max(1)))
 }
 
 impl Node {

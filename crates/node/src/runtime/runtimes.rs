@@ -5,19 +5,15 @@
 //! rate on a machine with two cores. `--cores 3` avoids the wake-ups, but leaves only two threads for clients.
 
 use std::convert::Infallible;
-use std::io;
-use std::net::{SocketAddr, TcpListener as StdListener};
 use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::{self, JoinHandle};
 
 use raftmap_state::locked;
-use tokio::net::TcpListener;
 use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot::{self, Sender};
 
 use super::failstop::NodeError;
-use crate::peers::{PeerSink, Peers, PeersConfig, Presence, SnapshotSource};
 
 /// How the work for a write is divided between threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,37 +63,6 @@ impl Runtimes {
     pub(crate) fn replica(&self) -> Handle {
         self.replica.as_ref().unwrap_or(&self.peers).handle.clone()
     }
-
-    /// Listens on `address` and connects to other servers.
-    ///
-    /// # Errors
-    /// Fails if the server cannot listen on the address.
-    pub(crate) fn listen(
-        &self,
-        address: SocketAddr,
-        config: PeersConfig,
-        presence: Arc<Presence>,
-        sink: impl PeerSink,
-        source: impl SnapshotSource,
-    ) -> io::Result<Peers> {
-        let _inside = self.peers.handle.enter();
-        Ok(Peers::start(config, presence, bind(address)?, sink, source))
-    }
-
-    /// Accepts other servers on a further address.
-    ///
-    /// # Errors
-    /// Fails if the server cannot listen on the address.
-    pub(crate) fn also_listen(&self, address: SocketAddr, peers: &Peers) -> io::Result<()> {
-        let _inside = self.peers.handle.enter();
-        bind(address).map(|listener| peers.also_listen(listener))
-    }
-}
-
-fn bind(address: SocketAddr) -> io::Result<TcpListener> {
-    let listener = StdListener::bind(address)?;
-    listener.set_nonblocking(true)?;
-    TcpListener::from_std(listener)
 }
 
 /// A thread with a single-threaded runtime, whose tasks and timers have less overhead.

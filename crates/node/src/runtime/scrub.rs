@@ -1,6 +1,7 @@
 //! Scrubs the log: re-reads it from disk in the background, at a limited rate, to find corruption before the data is
 //! needed. The file `hard-state` is not scrubbed: it is verified only at the start.
 
+use std::convert::Infallible;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
@@ -13,9 +14,6 @@ use super::inbox::Inbox;
 /// Delay after a scrub that found corruption. The next one is soon, because new entries may have been written to the
 /// same segment, and the log may have been compacted since.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
-
-/// A type without values. The thread stops when the sender of this type is dropped.
-pub(crate) enum Never {}
 
 /// Scrubs the log periodically.
 pub(crate) struct ScrubThread<D: Disk> {
@@ -31,7 +29,7 @@ impl<D: Disk> ScrubThread<D> {
     ///
     /// # Errors
     /// Fails if the log fails. The node then stops.
-    pub(crate) fn run(self, alive: &Receiver<Never>) -> Result<(), NodeError> {
+    pub(crate) fn run(self, alive: &Receiver<Infallible>) -> Result<(), NodeError> {
         let pause = |time: Duration| matches!(alive.recv_timeout(time), Err(RecvTimeoutError::Timeout));
         let mut wait = self.every;
         while pause(wait) {

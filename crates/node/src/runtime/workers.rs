@@ -6,6 +6,7 @@
 //!   that cannot block; see [`StateQueue`].
 
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -29,7 +30,6 @@ use super::inbox::Inbox;
 use super::integrity_scan::IntegrityScanner;
 use super::meters::Meters;
 use super::runtimes::Threading;
-use super::scrub::Never;
 use super::state::{StateHandle, StateSlot};
 use super::state_dirs::StateDirs;
 
@@ -61,7 +61,7 @@ pub(crate) struct LogQueues {
     pub(crate) writes: Sender<LogJob>,
     pub(crate) fetches: Sender<FetchJob>,
     /// Dropping this stops the scrub thread.
-    pub(crate) _alive: Sender<Never>,
+    pub(crate) _alive: Sender<Infallible>,
 }
 
 /// A job for the [`LogThread`].

@@ -12,8 +12,8 @@ use raftmap_raft::LogIndex;
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::versioned::Import;
 use raftmap_state::{
-    Answer, Get, GetAnswer, MapName, MapRange, Operation, Refusal, SessionOpened, SessionTag, TurnId,
-    TxnAnswer, WriteRequest,
+    Answer, Get, GetAnswer, MapName, MapRange, Operation, Refusal, SessionId, SessionOpened, SessionTag,
+    TurnId, TxnAnswer, WriteRequest,
 };
 use tracing::debug;
 
@@ -21,7 +21,7 @@ use super::map_rights;
 use crate::api::map_txns::{ClientTurn, MultiCommit, MultiGet, MultiGetAnswer, TurnRequest};
 use crate::api::{
     Backup, Call, Checked, Code, Cursor, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange,
-    ReadAndWrite, ReadOptions, ScanInput, WatchInput, WatchPages, WriteInput, random_session_id,
+    ReadAndWrite, ReadOptions, ScanInput, WatchInput, WatchPages, WriteInput, random_id,
 };
 use crate::front::port::callers::access::Caller;
 use crate::front::port::client_text::loggable;
@@ -409,7 +409,7 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
     pub(crate) async fn open_session(&self, call: Call) -> Result<SessionOpened, Failure> {
         let CallerRights { caller, rights } = self.caller_rights;
         rights.check_any_write()?;
-        let public_id = random_session_id()?;
+        let public_id = SessionId::random(random_id()?);
         let opened = self.node.open_session_as(caller.stored_session(public_id), call).await?;
         Ok(SessionOpened { session_id: public_id, ..opened })
     }

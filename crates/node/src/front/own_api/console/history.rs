@@ -1,10 +1,11 @@
 //! The measurements of this server in the last minutes, one per second.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use raftmap_proto::v1;
+use raftmap_state::locked;
 use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -59,7 +60,7 @@ impl History {
     }
 
     fn push(&self, at: Instant, sample: v1::Sample) {
-        let mut samples = self.locked();
+        let mut samples = locked(&self.0);
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
         }
@@ -69,13 +70,9 @@ impl History {
     /// The samples of the last `span`.
     pub(super) fn last(&self, span: Duration) -> Vec<v1::Sample> {
         let now = Instant::now();
-        let aged = self.locked().iter().map(|(at, sample)| (now - *at, sample.clone())).collect::<Vec<_>>();
+        let aged = locked(&self.0).iter().map(|(at, sample)| (now - *at, sample.clone())).collect::<Vec<_>>();
         let recent = aged.into_iter().filter(|(age, _)| *age <= span);
         recent.map(|(age, sample)| v1::Sample { age_ms: clamped(age.as_millis()), ..sample }).collect()
-    }
-
-    fn locked(&self) -> MutexGuard<'_, VecDeque<(Instant, v1::Sample)>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use buffa::Message;
@@ -15,6 +15,7 @@ use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
 use raftmap_client::{CLUSTER_HEADER, HttpConnection, ReportedIdentity};
 use raftmap_proto::v1;
+use raftmap_state::locked;
 use tokio::time::timeout;
 
 use super::History;
@@ -97,7 +98,7 @@ impl<N: ReadAndWrite> Others<N> {
                 .ok()
                 .flatten();
             if answer.is_none() {
-                self.locked().remove(address);
+                locked(&self.connections).remove(address);
             }
             // Another server may use that address.
             answer.filter(|view| {
@@ -131,7 +132,7 @@ impl<N: ReadAndWrite> Others<N> {
     }
 
     async fn connection(&self, address: &str) -> Option<Arc<HttpConnection>> {
-        let open = self.locked().get(address).filter(|open| !open.is_closed()).cloned();
+        let open = locked(&self.connections).get(address).filter(|open| !open.is_closed()).cloned();
         if open.is_some() {
             return open;
         }
@@ -140,12 +141,8 @@ impl<N: ReadAndWrite> Others<N> {
         let security = tokio::task::spawn_blocking(move || node.security_of_calls()).await.ok()??;
         let opened = HttpConnection::open(address, &security).await.ok()?;
         let opened = Arc::new(opened);
-        self.locked().insert(address.to_owned(), Arc::clone(&opened));
+        locked(&self.connections).insert(address.to_owned(), Arc::clone(&opened));
         Some(opened)
-    }
-
-    fn locked(&self) -> MutexGuard<'_, BTreeMap<String, Arc<HttpConnection>>> {
-        self.connections.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
