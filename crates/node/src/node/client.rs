@@ -51,8 +51,8 @@ impl EmbeddedNode for Weak<Shared> {
         let Some(node) = self.upgrade().filter(|shared| !shared.life.was_dropped()) else {
             return Some("this node was dropped".to_owned());
         };
-        if let Some(error) = node.failstop.reason() {
-            return Some(format!("this node has failed: {error}"));
+        if let Some(stop) = node.failstop.stop_reason() {
+            return Some(format!("this node has failed: {}", stop.error));
         }
         let shut_down = node.shut_down.load(Ordering::Relaxed) || node.inbox.is_closed();
         shut_down.then(|| "this node was shut down".to_owned())

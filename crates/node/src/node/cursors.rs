@@ -102,7 +102,7 @@ impl Cursor for NodeCursor {
             let space = self.node.replica_status().await.ok().and_then(|status| status.space);
             let (Some(own), Ok(current)) = (self.state.upgrade(), self.node.state()) else { return false };
             let is_replaced = !Arc::ptr_eq(&own, &current);
-            space.is_some_and(|space| space.is_low()) && (is_replaced || own.usage().held_bytes > 0)
+            space.is_some_and(|space| space.is_low()) && (is_replaced || own.engine.usage().held_bytes > 0)
         })
     }
 }

@@ -16,6 +16,7 @@ use crate::api::{Code, Failure};
 use crate::observe::health::Probe;
 use crate::observe::memory_bytes;
 use crate::peers::{DisconnectReason, PeerStatus};
+use crate::runtime::millis;
 
 /// A server finds its leader, and applies its log again, well within this time.
 const START_TIME: Duration = Duration::from_secs(10);
@@ -283,10 +284,6 @@ fn refusal_failure(refusal: &Unready) -> Failure {
         _ => Code::NodeUnfit,
     };
     Failure::not_applied(code, refusal.to_string())
-}
-
-pub(super) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 fn role(membership: &Membership, id: NodeId) -> v1::member::Role {

@@ -20,7 +20,7 @@ use super::origin::Origin;
 use super::{NodeConfig, NodeOptions, StartFailure};
 use crate::access::tls::config::Credentials;
 use crate::random::random_u64;
-use crate::runtime::{StateDirs, StateHandle, StateSlot};
+use crate::runtime::{StateDirs, StateHandle, StateSlot, millis};
 
 /// How long the log is kept for an offline server. A machine restarts within this time.
 const OFFLINE_LOG_RETENTION: Duration = Duration::from_secs(60);
@@ -171,11 +171,11 @@ fn replica_config(config: &NodeConfig, identity: &Identity) -> Result<ReplicaCon
     Ok(ReplicaConfig {
         proposed_identity: Some(ClusterIdentity { id, name: cluster_name(config, identity) }),
         requests_max: config.requests_max,
-        clock_skew_max_ms: u64::try_from(config.clock_skew_max.as_millis()).unwrap_or(u64::MAX),
+        clock_skew_max_ms: millis(config.clock_skew_max),
         compaction: config.compaction_of(identity.node()),
         log_share_bytes_max: 16 * crate::memory::limit_bytes() as u64,
         retention_ticks: config.ticks(OFFLINE_LOG_RETENTION),
-        scan_every_ms: config.scan_every.map(|every| u64::try_from(every.as_millis()).unwrap_or(u64::MAX)),
+        scan_every_ms: config.scan_every.map(millis),
         ..ReplicaConfig::new(raft, member_of(identity))
     })
 }

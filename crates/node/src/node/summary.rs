@@ -10,9 +10,8 @@ use raftmap_proto::v1;
 use raftmap_raft::LogIndex;
 
 use super::Node;
-use super::describe::millis;
 use super::tallies::{Count, Keys};
-use crate::runtime::StateHandle;
+use crate::runtime::{StateHandle, millis};
 
 const PAUSE_FACTOR: u32 = 50;
 /// A count that is faster than this is repeated for each call.

@@ -231,11 +231,6 @@ impl Failstop {
         self.reason.borrow().clone()
     }
 
-    /// The error that stopped the node, if any.
-    pub(crate) fn reason(&self) -> Option<NodeError> {
-        self.reason.borrow().as_ref().map(|stop| stop.error.clone())
-    }
-
     /// Waits until the node has failed.
     pub(crate) async fn stopped(&self) -> NodeStop {
         let mut receiver = self.reason.subscribe();

@@ -38,6 +38,7 @@ mod workers;
 
 pub(crate) use addresses::AddressBook;
 pub use clocks::ClusterClock;
+pub(crate) use clocks::millis;
 pub(crate) use driver::{Driver, DriverHandles, Published};
 pub(crate) use drop_progress::DropProgress;
 pub(crate) use failstop::Failstop;

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak};
 
 use raftmap_replica::Serves;
-use raftmap_state::{ChangedKeys, DiskSpace, Reader, Records, StateError, Usage, locked};
+use raftmap_state::{ChangedKeys, DiskSpace, Reader, Records, StateError, locked};
 use raftmap_state_disk::DiskEngine;
 
 /// The state machine for readers. Its files stay on disk as long as a reader holds this.
@@ -42,11 +42,6 @@ impl StateHandle {
     /// Whether other servers may copy the state. Clones of the result share its value.
     pub(crate) fn copyable(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.copyable)
-    }
-
-    /// See [`DiskEngine::usage`].
-    pub(crate) fn usage(&self) -> Usage {
-        self.engine.usage()
     }
 
     /// Approximate size on disk, with the newest rows, which are only in the log so far.
@@ -175,10 +170,5 @@ impl StateSlot {
             state.engine.set_space(space);
         }
         Ok(state.engine.check()?)
-    }
-
-    /// See [`DiskEngine::upkeep_bytes`].
-    pub(crate) fn upkeep_bytes(&self) -> u64 {
-        self.get().engine.upkeep_bytes()
     }
 }

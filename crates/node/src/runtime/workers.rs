@@ -131,7 +131,8 @@ impl<D: Disk> LogThread<D> {
     /// Reports to the replica how much the map can still grow.
     fn measure_space(&self) -> Result<(), NodeError> {
         // This is read before the free space, so that a merge that starts or ends in between is not counted twice.
-        let (reserve_bytes, upkeep_bytes) = (self.space_reserve_bytes, self.state.upkeep_bytes());
+        let (reserve_bytes, upkeep_bytes) =
+            (self.space_reserve_bytes, self.state.get().engine.upkeep_bytes());
         let mut space = DiskSpace { free_bytes: 0, reserve_bytes, upkeep_bytes };
         space.free_bytes = self.log.space(space.required_bytes())?.free_bytes;
         self.inbox.event(Event::Space(space));

@@ -30,7 +30,7 @@ impl Node {
 
     /// What an operator with a full disk should know about the history, if it is large.
     pub(in crate::node) fn history_advice(&self) -> Option<String> {
-        let bytes = self.shared.state.opened()?.usage().history_bytes;
+        let bytes = self.shared.state.opened()?.engine.usage().history_bytes;
         let remedy = match self.keeps_history() {
             true if self.identity().has_etcd_trust() => {
                 "compact it with `etcdctl compact`, or start all members with --etcd-keep-history=false"

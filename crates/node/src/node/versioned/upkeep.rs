@@ -34,7 +34,7 @@ pub(in crate::node) async fn run_upkeep(shared: Weak<Shared>) {
 impl Node {
     #[expect(clippy::cast_precision_loss, reason = "gauges")]
     async fn keep_up(&self, seen: &mut Seen) -> Result<(), Failure> {
-        let (view, usage) = (self.versioned_view()?, self.state()?.usage());
+        let (view, usage) = (self.versioned_view()?, self.state()?.engine.usage());
         let before = std::mem::replace(seen, Seen { revision: view.revision(), kept_from: usage.kept_from });
         let (watches, lagging) = self.shared.versioned.feed.count(before.revision);
         metrics::gauge!("raftmap_etcd_revision").set(view.revision() as f64);
