@@ -27,7 +27,7 @@ use raftmap_client::Client;
 use raftmap_local_cluster::{CLIENT, LocalCluster, LocalPlan};
 use serde_json::json;
 use tempfile::TempDir;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 
 use self::copies::CopyReport;
 use self::gaps::{GapReport, LeaderEvent};
@@ -42,6 +42,7 @@ use self::target::{Store, Targets};
 use self::watchers::{Beside, BesideReport, WatchReport};
 use super::exit::{self, Failure};
 use crate::client::connect::{ConnectArgs, available_cores, block_on_half_of_the_cores};
+use crate::io::interrupts::Interrupts;
 use crate::io::output;
 
 const EXAMPLES: &str = "\
@@ -208,15 +209,8 @@ impl Bench {
             return step.run(&self.kubernetes, &self.connect, self.clients, duration, self.json);
         }
         let measured = block_on_half_of_the_cores(available_cores(), async {
-            let failed = |error| Failure::Failed(format!("cannot handle signals: {error}"));
-            let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-            let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-            // The losing branch is dropped, which stops all servers that this command started.
-            tokio::select! {
-                measured = self.measure() => measured,
-                _ = terminate.recv() => Err(Failure::Interrupted),
-                _ = interrupt.recv() => Err(Failure::Interrupted),
-            }
+            // A signal drops the measurement, which stops all servers that this command started.
+            Interrupts::of(&[SignalKind::terminate(), SignalKind::interrupt()])?.end(self.measure()).await
         })?;
         let (json, text, failure) = match &measured {
             Measured::Filled if self.json => return output::json(&json!({ "keys": self.keys })),

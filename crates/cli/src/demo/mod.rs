@@ -18,7 +18,6 @@ use raftmap_client::Client;
 use raftmap_local_cluster::{CLIENT, LocalCluster, LocalPlan};
 use raftmap_node::survey;
 use raftmap_raft::NodeId;
-use tokio::signal::unix::{SignalKind, signal};
 
 use self::input::Line;
 #[cfg(test)]
@@ -28,6 +27,7 @@ use self::ports::Ports;
 use self::tally::Tally;
 use super::exit::{self, Failure};
 use crate::client::connect::block_on_all_cores;
+use crate::io::interrupts::Interrupts;
 use crate::io::output;
 use crate::monitor::live::terminal::Terminal;
 
@@ -111,10 +111,6 @@ impl Demo {
 
     fn show(&self, lines: &[Line]) -> Result<(), Failure> {
         block_on_all_cores(async {
-            let failed = |error| Failure::Failed(format!("cannot handle signals: {error}"));
-            let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-            let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-            let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
             let result = async {
                 match !self.plain && !self.json && Terminal::is_available() {
                     true => live::run(self.writers, self.rate, self.plan()?, lines.to_vec()).await,
@@ -122,12 +118,7 @@ impl Demo {
                 }
             };
             // A signal drops the demo's future, which stops all servers and restores the terminal.
-            tokio::select! {
-                result = result => result,
-                _ = terminate.recv() => Err(Failure::Interrupted),
-                _ = interrupt.recv() => Err(Failure::Interrupted),
-                _ = hangup.recv() => Err(Failure::Interrupted),
-            }
+            Interrupts::all()?.end(result).await
         })
     }
 

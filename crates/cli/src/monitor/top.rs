@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use clap::Args;
 use raftmap_node::survey::{Survey, Watch};
 use ratatui::crossterm::event::KeyCode;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::MissedTickBehavior;
 
 use super::live::history::History;
@@ -15,6 +14,7 @@ use super::live::terminal::{Input, Terminal};
 use super::summary::Summary;
 use crate::client::connect::{ConnectArgs, block_on};
 use crate::exit::{self, Failure};
+use crate::io::interrupts::Interrupts;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -55,18 +55,10 @@ impl Top {
         }
         let interval = Duration::from_millis(self.every_ms);
         block_on(async {
-            let failed = |error| Failure::Failed(format!("cannot handle signals: {error}"));
-            let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-            let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-            let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
+            let mut interrupts = Interrupts::all()?;
             let watch = Watch::with_timeout(&endpoints, security, interval, self.connect.given_timeout());
             // A signal drops the view's future, which restores the terminal.
-            tokio::select! {
-                quit = watch_until_quit(watch, Terminal::take()?) => quit,
-                _ = terminate.recv() => Err(Failure::Interrupted),
-                _ = interrupt.recv() => Err(Failure::Interrupted),
-                _ = hangup.recv() => Err(Failure::Interrupted),
-            }
+            interrupts.end(watch_until_quit(watch, Terminal::take()?)).await
         })
     }
 }

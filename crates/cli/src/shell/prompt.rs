@@ -18,12 +18,13 @@ use rustyline::config::Configurer;
 use rustyline::error::ReadlineError;
 use rustyline::history::FileHistory;
 use rustyline::{CompletionType, Config, Editor};
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind};
 
 use super::commands::{Commands, Next};
 use super::complete::Completion;
 use crate::client::connect::ConnectArgs;
 use crate::exit::Failure;
+use crate::io::interrupts::{Interrupts, catch};
 use crate::io::output;
 
 /// The maximum number of lines in the history.
@@ -35,7 +36,7 @@ pub(super) fn run(commands: &Commands, no_history: bool) -> Result<(), Failure> 
     commands.runtime().block_on(commands.options().with_explanation(greet(commands, &cluster)))?;
     let mut interrupts = {
         let _runtime = commands.runtime().enter();
-        signal(SignalKind::interrupt()).map_err(signals_failed)?
+        catch(SignalKind::interrupt())?
     };
     exit_on_signals(commands)?;
 
@@ -92,10 +93,6 @@ fn discard_signals(interrupts: &mut Signal) {
     while interrupts.recv().now_or_never().is_some() {}
 }
 
-fn signals_failed(error: io::Error) -> Failure {
-    Failure::Failed(format!("cannot handle signals: {error}"))
-}
-
 fn terminal_closed(error: &ReadlineError) -> Failure {
     Failure::Failed(format!("the terminal was closed: {error}"))
 }
@@ -127,13 +124,9 @@ async fn greet(commands: &Commands, cluster: &str) -> Result<(), Failure> {
 fn exit_on_signals(commands: &Commands) -> Result<(), Failure> {
     let before = tcgetattr(stdin()).map_err(|error| terminal_closed(&ReadlineError::Io(error.into())))?;
     let _runtime = commands.runtime().enter();
-    let mut terminate = signal(SignalKind::terminate()).map_err(signals_failed)?;
-    let mut hangup = signal(SignalKind::hangup()).map_err(signals_failed)?;
+    let mut signals = Interrupts::of(&[SignalKind::terminate(), SignalKind::hangup()])?;
     commands.runtime().spawn(async move {
-        tokio::select! {
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
-        }
+        signals.next().await;
         // Fails only if the terminal is gone, which then needs no restoring.
         let _failed = tcsetattr(stdin(), OptionalActions::Now, &before);
         let _failed = writeln!(io::stderr());

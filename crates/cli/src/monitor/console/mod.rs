@@ -9,11 +9,12 @@ use std::process::{Command, Stdio};
 
 use clap::Args;
 use tempfile::NamedTempFile;
-use tokio::signal::unix::{SignalKind, signal};
+use tokio::signal::unix::SignalKind;
 
 pub(crate) use self::proxy::ConsoleProxy;
 use crate::client::connect::ConnectArgs;
 use crate::exit::{self, Failure};
+use crate::io::interrupts::Interrupts;
 use crate::io::output;
 
 const EXAMPLES: &str = "\
@@ -53,13 +54,8 @@ impl Console {
             proxy.check().await?;
             output::line(&format!("Console: {}\nPress Ctrl-C to stop.", proxy.url()))?;
             let _page = if self.no_open { None } else { open_browser(&proxy.url()) };
-            let failed = |error| Failure::Failed(format!("cannot handle signals: {error}"));
-            let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
-            let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
-            tokio::select! {
-                _ = terminate.recv() => Ok(()),
-                _ = interrupt.recv() => Ok(()),
-            }
+            Interrupts::of(&[SignalKind::terminate(), SignalKind::interrupt()])?.next().await;
+            Ok(())
         })
     }
 }

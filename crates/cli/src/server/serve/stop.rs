@@ -7,10 +7,11 @@ use std::thread;
 use std::time::Duration;
 
 use raftmap_node::renewed;
-use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::signal::unix::{Signal, SignalKind};
 use tokio::sync::Notify;
 
 use crate::exit::Failure;
+use crate::io::interrupts::catch;
 
 /// How long closing threads and connections may take after the requests have completed or timed out.
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
@@ -42,13 +43,11 @@ pub(super) struct Stop {
 
 impl Stop {
     pub(super) fn listen(with_stdin: bool) -> Result<Self, Failure> {
-        let listen =
-            |kind| signal(kind).map_err(|error| Failure::Failed(format!("cannot handle signals: {error}")));
         let stdin_ended = if with_stdin { watch_stdin()? } else { Arc::default() };
         Ok(Self {
-            terminate: listen(SignalKind::terminate())?,
-            interrupt: listen(SignalKind::interrupt())?,
-            hangup: listen(SignalKind::hangup())?,
+            terminate: catch(SignalKind::terminate())?,
+            interrupt: catch(SignalKind::interrupt())?,
+            hangup: catch(SignalKind::hangup())?,
             in_terminal: io::stdin().is_terminal(),
             stdin_ended,
         })

@@ -23,7 +23,6 @@ use raftmap_client::Client;
 use raftmap_state::MapName;
 use raftmap_state::versioned::REVISION_GAP;
 use serde_json::json;
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use self::error::Error;
 use self::mirror::{Differences, Mirror};
@@ -32,6 +31,7 @@ use super::target::Target;
 use crate::client::etcd::access::Access;
 use crate::client::etcd::source::{self, Source};
 use crate::exit::Failure;
+use crate::io::interrupts::Interrupts;
 use crate::io::output::{self, counted};
 
 /// How often to start the copy, if changes are lost.
@@ -60,6 +60,7 @@ enum ReadOnly {
 
 struct TakeOver<'a> {
     access: &'a Access,
+    /// The signals that would otherwise end the process while etcd is read-only.
     interrupts: Interrupts,
     read_only: ReadOnly,
 }
@@ -67,7 +68,7 @@ struct TakeOver<'a> {
 /// Takes over the etcd of `access`.
 pub(super) async fn run(access: &Access, client: &Client, as_json: bool) -> Result<(), Failure> {
     let began = Instant::now();
-    let mut take_over = TakeOver { access, interrupts: Interrupts::catch()?, read_only: ReadOnly::No };
+    let mut take_over = TakeOver { access, interrupts: Interrupts::all()?, read_only: ReadOnly::No };
     let result = match take_over.begin(client).await {
         Ok(mut mirror) => match take_over.copy(&mut mirror).await {
             Ok(()) => Ok(mirror),
@@ -234,32 +235,4 @@ fn report(mirror: &Mirror<'_>, began: Instant, read_only: ReadOnly, as_json: boo
          To undo this before they write there, run {UNDO} on etcd.",
         mirror.revision()
     ))
-}
-
-/// The signals that would otherwise end the process while etcd is read-only.
-struct Interrupts([Signal; 3]);
-
-impl Interrupts {
-    fn catch() -> Result<Self, Failure> {
-        let catch =
-            |kind| signal(kind).map_err(|error| Failure::Failed(format!("cannot handle signals: {error}")));
-        Ok(Self([
-            catch(SignalKind::interrupt())?,
-            catch(SignalKind::terminate())?,
-            catch(SignalKind::hangup())?,
-        ]))
-    }
-
-    /// Runs `work` until a signal arrives. One that has arrived earlier counts, too.
-    async fn end<T>(&mut self, work: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
-        let [interrupt, terminate, hangup] = &mut self.0;
-        tokio::select! {
-            biased;
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
-            _ = hangup.recv() => {}
-            result = work => return result,
-        }
-        Err(Failure::Interrupted.into())
-    }
 }
