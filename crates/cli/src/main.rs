@@ -100,7 +100,9 @@ enum Command {
     Console(monitor::console::Console),
     Status(Once<monitor::status::Status>),
     Top(monitor::top::Top),
+    #[command(subcommand)]
     Map(keys::map::Map),
+    #[command(subcommand)]
     Member(setup::member::Member),
     Backup(backups::backup::Backup),
     Revert(backups::revert::Revert),
@@ -110,6 +112,7 @@ enum Command {
     Bench(bench::Bench),
     Dev(server::dev::Dev),
     Demo(demo::Demo),
+    #[command(subcommand)]
     Config(server::config::Config),
     Completions(completions::Completions),
     Man(completions::ManPages),

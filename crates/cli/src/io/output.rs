@@ -41,6 +41,16 @@ pub(crate) fn json(value: &serde_json::Value) -> Result<(), Failure> {
     line(&value.to_string())
 }
 
+/// Prints a result in the form that the user has chosen.
+pub(crate) fn result(as_json: bool, value: serde_json::Value, text: &str) -> Result<(), Failure> {
+    if as_json { json(&value) } else { line(text) }
+}
+
+/// Like [`result`], after a write. If printing fails, the exit code must not say that nothing was applied.
+pub(crate) fn written(as_json: bool, value: serde_json::Value, text: &str) -> Result<(), Failure> {
+    result(as_json, value, text).map_err(Failure::after_a_write)
+}
+
 /// Formats a time, given in milliseconds since the Unix epoch.
 pub(crate) fn utc(ms: u64) -> String {
     let seconds = i64::try_from(ms / 1000).unwrap_or(i64::MAX);

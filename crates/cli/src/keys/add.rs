@@ -65,12 +65,8 @@ impl Request for Add {
             .await?;
         let sum = added.results.into_iter().next().and_then(|result| result.entry).unwrap_or_default();
         let sum = String::from_utf8_lossy(&sum.value);
-        let printed = match self.json {
-            // As a string, because many JSON readers lose precision above 53 bits.
-            true => output::json(&json!({ "revision": added.revision, "sum": sum })),
-            false => output::line(&sum),
-        };
-        printed.map_err(Failure::after_a_write)
+        // As a string, because many JSON readers lose precision above 53 bits.
+        output::written(self.json, json!({ "revision": added.revision, "sum": sum }), &sum)
     }
 }
 

@@ -111,11 +111,8 @@ impl Request for Cas {
         };
         let answer = naming_value_limit(client, bytes, answer).await?;
         if answer.succeeded {
-            let printed = match self.json {
-                true => output::json(&json!({ "swapped": true, "revision": answer.revision })),
-                false => output::line(&format!("revision {}", answer.revision)),
-            };
-            return printed.map_err(Failure::after_a_write);
+            let swapped = json!({ "swapped": true, "revision": answer.revision });
+            return output::written(self.json, swapped, &format!("revision {}", answer.revision));
         }
         let current = answer.results.into_iter().next().and_then(|result| result.entry);
         if current.is_none() {

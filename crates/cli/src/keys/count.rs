@@ -49,9 +49,6 @@ impl Request for Count {
         if keys == 0 {
             to.note_if_map_is_empty().await?;
         }
-        match self.json {
-            true => output::json(&json!({ "keys": keys, "revision": revision })),
-            false => output::line(&keys.to_string()),
-        }
+        output::result(self.json, json!({ "keys": keys, "revision": revision }), &keys.to_string())
     }
 }

@@ -80,13 +80,8 @@ impl Request for Del {
             if deleted == 0 {
                 to.note_if_named_map_is_empty().await?;
             }
-            let printed = match self.json {
-                true => output::json(&json!({ "revision": revision, "deleted": deleted })),
-                false => {
-                    output::line(&format!("deleted {}, revision {revision}", output::counted(deleted, "key")))
-                }
-            };
-            return printed.map_err(Failure::after_a_write);
+            let text = format!("deleted {}, revision {revision}", output::counted(deleted, "key"));
+            return output::written(self.json, json!({ "revision": revision, "deleted": deleted }), &text);
         }
         let keys: Result<Vec<_>, _> =
             self.keys.iter().map(|key| self.encoding.decode_key("KEY", key)).collect();
@@ -97,14 +92,8 @@ impl Request for Del {
             to.note_if_key_is_an_integer(&first).await?;
             to.note_if_named_map_is_empty().await?;
         }
-        let printed = match self.json {
-            true => output::json(&json!({ "revision": deleted.revision, "deleted": deleted.deleted })),
-            false => output::line(&format!(
-                "deleted {} of {requested}, revision {}",
-                deleted.deleted, deleted.revision
-            )),
-        };
-        printed.map_err(Failure::after_a_write)
+        let text = format!("deleted {} of {requested}, revision {}", deleted.deleted, deleted.revision);
+        output::written(self.json, json!({ "revision": deleted.revision, "deleted": deleted.deleted }), &text)
     }
 }
 

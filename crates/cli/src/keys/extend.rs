@@ -69,13 +69,8 @@ impl Request for Extend {
             return Err(Failure::NotAsExpected(refusal(entry.as_ref())));
         }
         let Entry { revision, expires_at_ms, .. } = entry.unwrap_or_default();
-        let printed = match self.json {
-            true => output::json(
-                &json!({ "extended": true, "revision": revision, "expires_at_ms": expires_at_ms }),
-            ),
-            false => output::line(&format!("revision {revision}")),
-        };
-        printed.map_err(Failure::after_a_write)
+        let extended = json!({ "extended": true, "revision": revision, "expires_at_ms": expires_at_ms });
+        output::written(self.json, extended, &format!("revision {revision}"))
     }
 }
 

@@ -21,15 +21,9 @@ Examples:
 /// List and drop maps
 ///
 /// A cluster holds a default map, and others with names. A map exists from its first key to its last.
-#[derive(Args)]
-#[command(after_help = exit::codes_and(EXAMPLES))]
-pub(crate) struct Map {
-    #[command(subcommand)]
-    action: Action,
-}
-
 #[derive(Subcommand)]
-enum Action {
+#[command(after_help = exit::codes_and(EXAMPLES))]
+pub(crate) enum Map {
     /// List the maps that have keys
     List(Once<List>),
     /// Remove a map with all its keys
@@ -63,9 +57,9 @@ pub(crate) struct DropMap {
 
 impl Map {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        match self.action {
-            Action::List(list) => list.run(),
-            Action::Drop(drop) => drop.run(),
+        match self {
+            Self::List(list) => list.run(),
+            Self::Drop(drop) => drop.run(),
         }
     }
 }
@@ -101,13 +95,11 @@ impl Request for DropMap {
         if !cleared.had_keys {
             map_notes::note_if_empty(client, &name).await;
         }
-        let printed = match cleared.had_keys {
-            _ if self.json => {
-                output::json(&json!({ "revision": cleared.revision, "had_keys": cleared.had_keys }))
-            }
-            true => output::line(&format!("revision {}", cleared.revision)),
-            false => output::line("the map has no keys"),
+        let text = match cleared.had_keys {
+            true => &format!("revision {}", cleared.revision),
+            false => "the map has no keys",
         };
-        printed.map_err(Failure::after_a_write)
+        let dropped = json!({ "revision": cleared.revision, "had_keys": cleared.had_keys });
+        output::written(self.json, dropped, text)
     }
 }

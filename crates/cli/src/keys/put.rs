@@ -10,7 +10,7 @@ use bytes::Bytes;
 use clap::Args;
 use raftmap_client::{Cause, Client, Error, Expected, Written};
 use raftmap_state::validate::InvalidRequest;
-use serde_json::{Map, json};
+use serde_json::json;
 
 use super::ttl::{KeepTtlArg, TtlArgs, put_keeping_ttl};
 use crate::client::limits::Limits;
@@ -170,9 +170,8 @@ impl Request for Put {
             let text = format!("revision {}", written.revision);
             return output::line(&text).map_err(Failure::after_a_write);
         }
-        let mut object = Map::new();
-        object.insert("revision".to_owned(), json!(written.revision));
-        object.insert("previous".to_owned(), self.encoding.entry_or_null(written.previous.as_ref()));
-        output::json(&object.into()).map_err(Failure::after_a_write)
+        let previous = self.encoding.entry_or_null(written.previous.as_ref());
+        output::json(&json!({ "revision": written.revision, "previous": previous }))
+            .map_err(Failure::after_a_write)
     }
 }

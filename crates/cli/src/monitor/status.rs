@@ -64,13 +64,7 @@ impl Request for Status {
         let (summaries, Survey { view, refusal, .. }) = (survey.summaries().await, survey);
         let mut report = Report::new(&view);
         report.add(&summaries);
-        if self.json {
-            let json = serde_json::to_value(&report)
-                .map_err(|error| Failure::Failed(format!("the report cannot be written as JSON: {error}")))?;
-            output::json(&json)?;
-        } else {
-            output::line(report.text().trim_end())?;
-        }
+        output::result(self.json, serde_json::json!(report), report.text().trim_end())?;
         match view.leader {
             Some(_) => Ok(()),
             None if view.members.is_empty() => {

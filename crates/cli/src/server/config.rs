@@ -24,15 +24,9 @@ Examples:
     log-mib = 128";
 
 /// Check the settings of a server
-#[derive(Args)]
-#[command(after_help = exit::codes_and(EXAMPLES))]
-pub(crate) struct Config {
-    #[command(subcommand)]
-    command: Commands,
-}
-
 #[derive(Subcommand)]
-enum Commands {
+#[command(after_help = exit::codes_and(EXAMPLES))]
+pub(crate) enum Config {
     Check(Check),
 }
 
@@ -41,7 +35,7 @@ enum Commands {
 /// Prints every setting and its source: the environment, the file, or the default (–). Checks the users file and, if the data directory
 /// exists, the certificates, and warns of what is probably not meant. Does not start a server or change anything.
 #[derive(Args)]
-struct Check {
+pub(crate) struct Check {
     /// Settings file, as for `raftmap serve --config`
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -53,7 +47,7 @@ struct Check {
 
 impl Config {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let Commands::Check(check) = self.command;
+        let Self::Check(check) = self;
         check.run()
     }
 }

@@ -91,11 +91,7 @@ impl Step {
                 Self::Pause => pause::measure(&setup).await,
             }
         }))?;
-        if as_json {
-            output::json(&report.fields.into())?;
-        } else {
-            output::line(&report.lines.join("\n"))?;
-        }
+        output::result(as_json, report.fields.into(), &report.lines.join("\n"))?;
         report.failure.map_or(Ok(()), |failure| Err(Failure::Failed(failure)))
     }
 }

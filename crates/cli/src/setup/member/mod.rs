@@ -13,7 +13,7 @@ use raftmap_log::ServerAddresses;
 use raftmap_node::startup::{parse_id, parse_member};
 use raftmap_node::survey;
 use raftmap_raft::NodeId;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use self::list::{addresses, find};
 use self::successor::{Successor, parse_successor};
@@ -41,25 +41,59 @@ Examples:
 ///
 /// A new server starts as a learner, which receives the log but does not vote. It becomes a voter when it has caught up. A change that
 /// would lose the majority is rejected. Changes require an operator certificate or an admin role.
-#[derive(Args)]
-#[command(after_help = exit::codes_and(EXAMPLES))]
-pub(crate) struct Member {
-    #[command(subcommand)]
-    action: Action,
-}
-
 #[derive(Subcommand)]
-enum Action {
+#[command(after_help = exit::codes_and(EXAMPLES))]
+pub(crate) enum Member {
     /// List the members, their roles and addresses
     List(Once<List>),
     /// Add a server
-    Add(Add),
+    Add {
+        /// New server: its ID, and the HOST:PORT of its peer port and of its client port. ID=HOST means the ports 7001 and 7000
+        #[arg(value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_member)]
+        member: ServerAddresses,
+
+        #[command(flatten)]
+        wait: Wait,
+
+        #[command(flatten)]
+        change: Change,
+    },
     /// Remove a member; its ID cannot be reused
-    Remove(Remove),
+    Remove {
+        /// ID of the member
+        #[arg(value_name = "ID", value_parser = parse_id)]
+        id: NodeId,
+
+        #[command(flatten)]
+        change: Change,
+    },
     /// Add a server and remove another one, in one change
-    Replace(Replace),
+    Replace {
+        /// ID of the member to remove
+        #[arg(value_name = "ID", value_parser = parse_id)]
+        removed: NodeId,
+
+        /// New server: its ID, and the HOST:PORT of its peer port and of its client port [default: at the same addresses]
+        ///
+        /// Without an ID, it gets the next unused one, and a certificate if the folder of --certs has ca.key.
+        #[arg(value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_successor)]
+        member: Option<Successor>,
+
+        #[command(flatten)]
+        wait: Wait,
+
+        #[command(flatten)]
+        change: Change,
+    },
     /// Change the addresses of a member
-    Move(Move),
+    Move {
+        /// Member: its ID, and the new HOST:PORT of its peer port and of its client port
+        #[arg(value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_member)]
+        member: ServerAddresses,
+
+        #[command(flatten)]
+        change: Change,
+    },
 }
 
 /// List the members, their roles and addresses
@@ -70,87 +104,19 @@ pub(crate) struct List {
     json: bool,
 }
 
+// The options of every change. No doc comment: clap would use it as the description of the command.
 #[derive(Args)]
-struct Add {
-    /// New server: its ID, and the HOST:PORT of its peer port and of its client port. ID=HOST means the ports 7001 and 7000
-    #[arg(value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_member)]
-    member: ServerAddresses,
-
-    #[command(flatten)]
-    wait: Wait,
-
-    #[command(flatten)]
-    output_format: OutputFormat,
-
-    #[command(flatten)]
-    connect: ConnectArgs,
-}
-
-#[derive(Args)]
-struct Remove {
-    /// ID of the member
-    #[arg(value_name = "ID", value_parser = parse_id)]
-    id: NodeId,
-
-    #[command(flatten)]
-    output_format: OutputFormat,
-
-    #[command(flatten)]
-    connect: ConnectArgs,
-}
-
-#[derive(Args)]
-struct Replace {
-    /// ID of the member to remove
-    #[arg(value_name = "ID", value_parser = parse_id)]
-    removed: NodeId,
-
-    /// New server: its ID, and the HOST:PORT of its peer port and of its client port [default: at the same addresses]
-    ///
-    /// Without an ID, it gets the next unused one, and a certificate if the folder of --certs has ca.key.
-    #[arg(value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_successor)]
-    member: Option<Successor>,
-
-    #[command(flatten)]
-    wait: Wait,
-
-    #[command(flatten)]
-    output_format: OutputFormat,
-
-    #[command(flatten)]
-    connect: ConnectArgs,
-}
-
-#[derive(Args)]
-struct Move {
-    /// Member: its ID, and the new HOST:PORT of its peer port and of its client port
-    #[arg(value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_member)]
-    member: ServerAddresses,
-
-    #[command(flatten)]
-    output_format: OutputFormat,
-
-    #[command(flatten)]
-    connect: ConnectArgs,
-}
-
-/// The output format of a change.
-#[derive(Args, Clone, Copy)]
-struct OutputFormat {
+pub(crate) struct Change {
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
-}
 
-impl OutputFormat {
-    fn print(self, text: &str, change: Value) -> Result<(), Failure> {
-        let printed = if self.json { output::json(&change) } else { output::line(text) };
-        printed.map_err(Failure::after_a_write)
-    }
+    #[command(flatten)]
+    connect: ConnectArgs,
 }
 
 #[derive(Args)]
-struct Wait {
+pub(crate) struct Wait {
     /// Return when the server is a learner; it becomes a voter later, by itself
     #[arg(long)]
     no_wait: bool,
@@ -172,33 +138,16 @@ const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Member {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        match self.action {
-            Action::List(list) => list.run(),
-            Action::Add(Add { member, wait, output_format, connect }) => {
-                connect.block_on(add_server(&connect, member, None, &wait, output_format))
+        match self {
+            Self::List(list) => list.run(),
+            Self::Add { member, wait, change } => {
+                change.connect.block_on(add_server(&change, member, None, &wait))
             }
-            Action::Replace(Replace { removed, member, wait, output_format, connect }) => {
-                connect.block_on(async {
-                    let member = match member {
-                        Some(Successor::Named(member)) => Some(member),
-                        Some(Successor::At(addresses)) => {
-                            successor::add(&connect, removed, Some(addresses)).await?
-                        }
-                        None => successor::add(&connect, removed, None).await?,
-                    };
-                    let Some(member) = member else {
-                        let text = format!("server {removed} is no longer a member: nothing is left to do");
-                        return output_format.print(&text, json!({ "replaces": removed.0 }));
-                    };
-                    add_server(&connect, member, Some(removed), &wait, output_format).await
-                })
+            Self::Replace { removed, member, wait, change } => {
+                change.connect.block_on(replace_server(&change, removed, member, &wait))
             }
-            Action::Remove(Remove { id, output_format, connect }) => {
-                connect.block_on(remove_server(&connect, id, output_format))
-            }
-            Action::Move(Move { member, output_format, connect }) => {
-                connect.block_on(change_addresses(&connect, member, output_format))
-            }
+            Self::Remove { id, change } => change.connect.block_on(remove_server(&change, id)),
+            Self::Move { member, change } => change.connect.block_on(change_addresses(&change, member)),
         }
     }
 }
@@ -228,11 +177,11 @@ impl Request for List {
         let head = ["ID", "ROLE", "PEERS", "CLIENTS", ""].map(str::to_owned);
         let row = |member: &cluster::Member| {
             let leads = if member.is_leader { "leader" } else { "" };
-            let addresses = [&member.peer_address, &member.client_address].map(|address| match &**address {
-                "" => "-".to_owned(),
-                address => address.to_owned(),
-            });
-            let [peers, clients] = addresses;
+            let [peers, clients] =
+                [&member.peer_address, &member.client_address].map(|address| match &**address {
+                    "" => "-".to_owned(),
+                    address => address.to_owned(),
+                });
             [member.id.to_string(), role(member).to_owned(), peers, clients, leads.to_owned()]
         };
         let rows: Vec<_> = std::iter::once(head).chain(members.members.iter().map(row)).collect();
@@ -253,12 +202,29 @@ fn role(member: &cluster::Member) -> &'static str {
     }
 }
 
+async fn replace_server(
+    change: &Change,
+    removed: NodeId,
+    member: Option<Successor>,
+    wait: &Wait,
+) -> Result<(), Failure> {
+    let member = match member {
+        Some(Successor::Named(member)) => Some(member),
+        Some(Successor::At(addresses)) => successor::add(&change.connect, removed, Some(addresses)).await?,
+        None => successor::add(&change.connect, removed, None).await?,
+    };
+    let Some(member) = member else {
+        let text = format!("server {removed} is no longer a member: nothing is left to do");
+        return output::written(change.json, json!({ "replaces": removed.0 }), &text);
+    };
+    add_server(change, member, Some(removed), wait).await
+}
+
 async fn add_server(
-    connect: &ConnectArgs,
+    Change { json, connect }: &Change,
     member: ServerAddresses,
     replaces: Option<NodeId>,
     wait: &Wait,
-    output_format: OutputFormat,
 ) -> Result<(), Failure> {
     let (id, client) = (member.node, connect.cluster_client().await?);
     let before = client.cluster_members().await?;
@@ -274,14 +240,14 @@ async fn add_server(
     let change = |role| json!({ "id": id.0, "role": role, "replaces": replaces.map(|removed| removed.0) });
     if wait.no_wait {
         let text = format!("server {id} is a learner; it becomes a voter when it has caught up");
-        return output_format.print(&text, change("learner"));
+        return output::written(*json, change("learner"), &text);
     }
     wait_until_voter(connect, &client, id, replaces, Duration::from_secs(wait.seconds)).await?;
     let text = match replaces {
         Some(removed) => format!("server {id} is a voter and replaces server {removed}"),
         None => format!("server {id} is a voter"),
     };
-    output_format.print(&text, change("voter"))
+    output::written(*json, change("voter"), &text)
 }
 
 /// Waits until the server is a voter and the member that it replaces is removed. Prints the progress to standard error.
@@ -366,21 +332,13 @@ async fn progress(client: &Client, id: NodeId, replaces: Option<NodeId>) -> Resu
     }))
 }
 
-async fn remove_server(
-    connect: &ConnectArgs,
-    id: NodeId,
-    output_format: OutputFormat,
-) -> Result<(), Failure> {
+async fn remove_server(Change { json, connect }: &Change, id: NodeId) -> Result<(), Failure> {
     connect.cluster_client().await?.remove_member(id.0).await?;
     let text = format!("removed server {id}; its ID cannot be reused");
-    output_format.print(&text, json!({ "id": id.0, "role": null }))
+    output::written(*json, json!({ "id": id.0, "role": null }), &text)
 }
 
-async fn change_addresses(
-    connect: &ConnectArgs,
-    member: ServerAddresses,
-    output_format: OutputFormat,
-) -> Result<(), Failure> {
+async fn change_addresses(Change { json, connect }: &Change, member: ServerAddresses) -> Result<(), Failure> {
     let (id, client) = (member.node, connect.cluster_client().await?);
     if find(&client.cluster_members().await?, id).is_none() {
         let message = format!(
@@ -399,5 +357,5 @@ async fn change_addresses(
         "client_address": member.client_address,
     });
     client.add_member(addresses(member), None).await?;
-    output_format.print(&text, change)
+    output::written(*json, change, &text)
 }

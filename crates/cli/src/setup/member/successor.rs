@@ -17,7 +17,7 @@ use crate::setup::init::hosts_of;
 type Addresses = (String, String);
 
 #[derive(Clone)]
-pub(super) enum Successor {
+pub(crate) enum Successor {
     Named(ServerAddresses),
     At(Addresses),
 }
