@@ -5,25 +5,17 @@ use std::time::Duration;
 
 use raftmap_local_cluster::{LocalCluster, bytes_below};
 use raftmap_node::node::NodeId;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::{Instant, sleep};
 
 use super::super::exit::Failure;
 use super::load::Load;
-use super::report::Report;
+use super::report::Summary;
 use super::target::Targets;
 
 /// How long installing a snapshot may take.
 const COPY_TIMEOUT: Duration = Duration::from_secs(1800);
 const POLL: Duration = Duration::from_millis(100);
-
-/// The results with all servers intact, and while one installs a snapshot.
-pub(super) struct CopyReport {
-    normal: Report,
-    meanwhile: Report,
-    bytes: u64,
-    took: Duration,
-}
 
 /// Writes all keys of `load` and measures a baseline. Then deletes the state of a follower, and measures until it has
 /// installed a snapshot.
@@ -31,7 +23,7 @@ pub(super) async fn measure(
     cluster: &mut LocalCluster,
     targets: &Targets,
     load: Load,
-) -> Result<CopyReport, Failure> {
+) -> Result<Summary, Failure> {
     load.fill(targets).await?;
     let normal = load.run(targets).await?;
     let leader = cluster.leader().await?;
@@ -42,7 +34,29 @@ pub(super) async fn measure(
     cluster.start(follower).await?;
     let load = Load { warm_up: Duration::ZERO, ..load };
     let (meanwhile, took) = load.run_until(targets, wait_for_state(cluster, follower)).await?;
-    Ok(CopyReport { normal, meanwhile, bytes, took: took? })
+    let seconds = took?.as_secs_f64();
+
+    // The latency of puts during the snapshot transfer, relative to the baseline.
+    let [p50, p99] = [50.0, 99.0].map(|percentile| {
+        let ratio = meanwhile.put_us(percentile) / normal.put_us(percentile).max(1.0);
+        (ratio * 100.0).round() / 100.0
+    });
+    let json = json!({
+        "state_bytes": bytes,
+        "copy_seconds": seconds,
+        "usual": normal.json(),
+        "meanwhile": meanwhile.json(),
+        "p50_ratio": p50,
+        "p99_ratio": p99,
+    });
+    let text = format!(
+        "normally:\n{}\nwhile a follower installs a snapshot from the leader ({} MiB, {seconds:.1} s):\n{}\n\
+         latency of puts meanwhile: {p50} times the normal p50, {p99} times the normal p99",
+        normal.text(),
+        bytes >> 20,
+        meanwhile.text(),
+    );
+    Ok(Summary { json, text, failure: normal.failure().or_else(|| meanwhile.failure()) })
 }
 
 /// Deletes the state of a server. Returns its size on disk.
@@ -68,42 +82,4 @@ async fn wait_for_state(cluster: &LocalCluster, id: NodeId) -> Result<Duration, 
         sleep(POLL).await;
     }
     Err(Failure::Failed(format!("server {id} has no state after {COPY_TIMEOUT:?}")))
-}
-
-impl CopyReport {
-    /// The latency of puts during the snapshot transfer, relative to the baseline: median and p99.
-    fn ratios(&self) -> [f64; 2] {
-        [50.0, 99.0].map(|percentile| {
-            let ratio = self.meanwhile.put_us(percentile) / self.normal.put_us(percentile).max(1.0);
-            (ratio * 100.0).round() / 100.0
-        })
-    }
-
-    pub(super) fn json(&self) -> Value {
-        let [p50, p99] = self.ratios();
-        json!({
-            "state_bytes": self.bytes,
-            "copy_seconds": self.took.as_secs_f64(),
-            "usual": self.normal.json(),
-            "meanwhile": self.meanwhile.json(),
-            "p50_ratio": p50,
-            "p99_ratio": p99,
-        })
-    }
-
-    pub(super) fn text(&self) -> String {
-        let [p50, p99] = self.ratios();
-        format!(
-            "normally:\n{}\nwhile a follower installs a snapshot from the leader ({} MiB, {:.1} s):\n{}\n\
-             latency of puts meanwhile: {p50} times the normal p50, {p99} times the normal p99",
-            self.normal.text(),
-            self.bytes >> 20,
-            self.took.as_secs_f64(),
-            self.meanwhile.text(),
-        )
-    }
-
-    pub(super) fn failure(&self) -> Option<String> {
-        self.normal.failure().or_else(|| self.meanwhile.failure())
-    }
 }

@@ -6,12 +6,13 @@ use std::time::{Duration, Instant};
 use clap::ValueEnum;
 use raftmap_client::Client;
 use raftmap_local_cluster::LocalCluster;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::super::exit::Failure;
 use super::keys::key;
 use super::load::Load;
+use super::report::Summary;
 
 /// What happens to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -54,15 +55,6 @@ fn with<T>(shared: &Shared, what: impl FnOnce(&mut Acknowledged) -> T) -> T {
     what(&mut shared.lock().unwrap_or_else(PoisonError::into_inner))
 }
 
-/// The longest gap of each event, in the order of the events.
-pub(super) struct GapReport {
-    event: LeaderEvent,
-    load: Load,
-    gaps: Vec<Duration>,
-    writes: u64,
-    failed: u64,
-}
-
 /// Runs `load` against `cluster`, and causes `event` at the leader `count` times.
 pub(super) async fn measure(
     cluster: &mut LocalCluster,
@@ -70,7 +62,7 @@ pub(super) async fn measure(
     load: Load,
     event: LeaderEvent,
     count: u16,
-) -> Result<GapReport, Failure> {
+) -> Result<Summary, Failure> {
     let initial = Acknowledged { last: Instant::now(), longest_gap: Duration::ZERO, writes: 0, failed: 0 };
     let shared: Shared = Arc::new(Mutex::new(initial));
     let mut writers = JoinSet::new();
@@ -83,7 +75,25 @@ pub(super) async fn measure(
     }
     writers.abort_all();
     let (writes, failed) = with(&shared, |shared| (shared.writes, shared.failed));
-    Ok(GapReport { event, load, gaps, writes, failed })
+
+    let mut sorted_ms: Vec<f64> = gaps.iter().map(|gap| (gap.as_secs_f64() * 1e4).round() / 10.0).collect();
+    sorted_ms.sort_by(f64::total_cmp);
+    let [shortest, median, longest] = [0, gaps.len() / 2, gaps.len() - 1].map(|index| sorted_ms[index]);
+    let json = json!({
+        "event": format!("{event:?}").to_lowercase(),
+        "clients": load.clients,
+        "value_bytes": load.value_bytes,
+        "gaps_ms": sorted_ms,
+        "median_gap_ms": median,
+        "writes": writes,
+        "failed": failed,
+    });
+    let text = format!(
+        "event {event:?} at the leader, {count} times, with {} clients · {writes} writes, {failed} failed\n\
+         longest gap between two acknowledged writes: median {median} ms, shortest {shortest} ms, longest {longest} ms",
+        load.clients,
+    );
+    Ok(Summary { json, text, failure: (failed > 0).then(|| format!("{failed} writes failed")) })
 }
 
 async fn write(client: Client, load: Load, shared: Shared) {
@@ -129,46 +139,4 @@ async fn cause_event(
         LeaderEvent::Pause => cluster.resume(leader)?,
     }
     Ok(gap)
-}
-
-impl GapReport {
-    fn sorted_ms(&self) -> Vec<f64> {
-        let mut gaps: Vec<f64> =
-            self.gaps.iter().map(|gap| (gap.as_secs_f64() * 1e4).round() / 10.0).collect();
-        gaps.sort_by(f64::total_cmp);
-        gaps
-    }
-
-    pub(super) fn json(&self) -> Value {
-        let sorted = self.sorted_ms();
-        json!({
-            "event": format!("{:?}", self.event).to_lowercase(),
-            "clients": self.load.clients,
-            "value_bytes": self.load.value_bytes,
-            "gaps_ms": sorted,
-            "median_gap_ms": sorted[sorted.len() / 2],
-            "writes": self.writes,
-            "failed": self.failed,
-        })
-    }
-
-    pub(super) fn text(&self) -> String {
-        let sorted = self.sorted_ms();
-        let (median, longest) = (sorted[sorted.len() / 2], sorted[sorted.len() - 1]);
-        format!(
-            "event {:?} at the leader, {} times, with {} clients · {} writes, {} failed\n\
-             longest gap between two acknowledged writes: median {median} ms, shortest {} ms, longest {longest} ms",
-            self.event,
-            sorted.len(),
-            self.load.clients,
-            self.writes,
-            self.failed,
-            sorted[0],
-        )
-    }
-
-    /// What went wrong, if anything.
-    pub(super) fn failure(&self) -> Option<String> {
-        (self.failed > 0).then(|| format!("{} writes failed", self.failed))
-    }
 }

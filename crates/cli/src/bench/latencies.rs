@@ -17,11 +17,15 @@ pub(super) struct Calls {
 pub(super) const PERCENTILES: [(&str, f64); 4] =
     [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9)];
 
-impl Calls {
-    pub(super) fn new() -> Self {
-        Self { latency_us: histogram(), failed: 0, first_failure: None }
+impl Default for Calls {
+    /// For latencies from 1 µs to a minute, with three significant digits.
+    fn default() -> Self {
+        let latency_us = Histogram::new_with_bounds(1, 60_000_000, 3).expect("the bounds are in order");
+        Self { latency_us, failed: 0, first_failure: None }
     }
+}
 
+impl Calls {
     pub(super) fn record(&mut self, latency: Duration) {
         self.latency_us.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
     }
@@ -93,22 +97,14 @@ pub(super) fn ms(us: u64) -> String {
     format!("{}.{:02}", hundredths / 100, hundredths % 100)
 }
 
-/// An empty histogram for latencies from 1 µs to a minute, with three significant digits.
-pub(super) fn histogram() -> Histogram<u64> {
-    Histogram::new_with_bounds(1, 60_000_000, 3).expect("the bounds are in order")
-}
-
 /// Measurements of some clients since the last collection.
+#[derive(Default)]
 pub(super) struct Measurements {
     pub(super) puts: Calls,
     pub(super) gets: Calls,
 }
 
 impl Measurements {
-    pub(super) fn new() -> Self {
-        Self { puts: Calls::new(), gets: Calls::new() }
-    }
-
     pub(super) fn add(&mut self, other: &Self) {
         self.puts.add(&other.puts);
         self.gets.add(&other.gets);
@@ -135,7 +131,7 @@ pub(super) struct Second {
 impl Second {
     #[expect(clippy::cast_precision_loss, reason = "a count of requests")]
     pub(super) fn new(measurements: &Measurements, began: Duration, ended: Duration) -> Self {
-        let mut calls = Calls::new();
+        let mut calls = Calls::default();
         calls.add(&measurements.puts);
         calls.add(&measurements.gets);
         let took = ended.saturating_sub(began).as_secs_f64();
@@ -167,14 +163,14 @@ mod tests {
 
     #[test]
     fn a_second_has_the_rate_and_latency_of_its_requests() {
-        let mut measurements = Measurements::new();
+        let mut measurements = Measurements::default();
         (1..=100).for_each(|us| measurements.puts.record(Duration::from_micros(us)));
         (101..=200).for_each(|us| measurements.gets.record(Duration::from_micros(us)));
         let second = Second::new(&measurements, SECOND, SECOND * 3 / 2);
         let expected =
             Second { ended: SECOND * 3 / 2, per_second: 400.0, p50_us: 100, p99_us: 198, max_us: 200 };
         assert_eq!(second, expected);
-        let nothing = Second::new(&Measurements::new(), SECOND, SECOND);
+        let nothing = Second::new(&Measurements::default(), SECOND, SECOND);
         assert_eq!((nothing.per_second, nothing.p50_us, nothing.max_us), (0.0, 0, 0));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::task::JoinSet;
 
 use super::super::exit::Failure;
@@ -10,25 +10,15 @@ use super::coordination::Coordinator;
 use super::keys::PREFIX;
 use super::latencies::{Calls, ms};
 use super::load::Load;
+use super::report::Summary;
 use super::target::Targets;
 
 /// How many puts and uncontended acquisitions are measured for comparison.
 const BASELINE_REPETITIONS: u32 = 500;
 
-pub(super) struct LockReport {
-    clients: u16,
-    /// Puts of a single client.
-    puts: Calls,
-    /// Acquisitions of a lock that no other client wants.
-    free: Calls,
-    /// Acquisitions of the lock that all clients want, including the wait.
-    contended: Calls,
-    measured: Duration,
-}
-
 /// All clients of `load` repeatedly take the same lock, and release it at once.
-pub(super) async fn measure(targets: &Targets, load: Load) -> Result<LockReport, Failure> {
-    let (mut puts, mut free) = (Calls::new(), Calls::new());
+pub(super) async fn measure(targets: &Targets, load: Load) -> Result<Summary, Failure> {
+    let (mut puts, mut free) = (Calls::default(), Calls::default());
     let client = Coordinator::of_client(targets, 0).await?;
     let alone = client.owner().await?;
     for _ in 0..BASELINE_REPETITIONS {
@@ -49,7 +39,7 @@ pub(super) async fn measure(targets: &Targets, load: Load) -> Result<LockReport,
     let mut owners = JoinSet::new();
     for owner in all {
         owners.spawn(async move {
-            let mut taken = Calls::new();
+            let mut taken = Calls::default();
             while Instant::now() < until {
                 let sent = Instant::now();
                 let lock = owner.acquire(format!("{PREFIX}wanted")).await?;
@@ -59,51 +49,39 @@ pub(super) async fn measure(targets: &Targets, load: Load) -> Result<LockReport,
             Ok::<_, Failure>(taken)
         });
     }
-    let mut contended = Calls::new();
+    let mut contended = Calls::default();
     for taken in owners.join_all().await {
         contended.add(&taken?);
     }
-    Ok(LockReport { clients: load.clients, puts, free, contended, measured: began.elapsed() })
+    Ok(summary(load.clients, &puts, &free, &contended, began.elapsed()))
 }
 
-impl LockReport {
-    #[expect(clippy::cast_precision_loss, reason = "a count of acquisitions")]
-    fn per_second(&self) -> f64 {
-        (self.contended.count() as f64 / self.measured.as_secs_f64() * 10.0).round() / 10.0
-    }
-
-    /// The rate relative to the theoretical maximum. Releasing and taking a lock are two consecutive writes, so no lock
-    /// can be faster than two puts of one client.
-    #[expect(clippy::cast_precision_loss, reason = "a latency")]
-    fn relative_to_maximum(&self) -> f64 {
-        let two_puts = 2.0 * self.puts.latency_us(50.0) as f64 / 1e6;
-        (self.per_second() * two_puts * 100.0).round() / 100.0
-    }
-
-    pub(super) fn json(&self) -> Value {
-        json!({
-            "clients": self.clients,
-            "per_second": self.per_second(),
-            "of_the_possible": self.relative_to_maximum(),
-            "put_p50_us": self.puts.latency_us(50.0),
-            "free_p50_us": self.free.latency_us(50.0),
-            "wait_p50_us": self.contended.latency_us(50.0),
-            "wait_max_us": self.contended.latency_us(100.0),
-        })
-    }
-
-    pub(super) fn text(&self) -> String {
-        format!(
-            "{} clients want one lock: it changes hands {} times per second, {:.0} % of what two puts in turn would allow\n\
-             waiting for it: p50 {} ms, longest {} ms\n\
-             one client alone: a put takes {} ms, a free lock {} ms",
-            self.clients,
-            self.per_second(),
-            100.0 * self.relative_to_maximum(),
-            ms(self.contended.latency_us(50.0)),
-            ms(self.contended.latency_us(100.0)),
-            ms(self.puts.latency_us(50.0)),
-            ms(self.free.latency_us(50.0)),
-        )
-    }
+/// `puts` are those of a single client, and `free` its acquisitions of a lock that no other client wants. `contended` are
+/// those of the lock that all clients want, including the wait.
+#[expect(clippy::cast_precision_loss, reason = "a latency")]
+fn summary(clients: u16, puts: &Calls, free: &Calls, contended: &Calls, measured: Duration) -> Summary {
+    let per_second = contended.per_second(measured);
+    // Releasing and taking a lock are two consecutive writes, so no lock can be faster than two puts of one client.
+    let two_puts = 2.0 * puts.latency_us(50.0) as f64 / 1e6;
+    let relative_to_maximum = (per_second * two_puts * 100.0).round() / 100.0;
+    let json = json!({
+        "clients": clients,
+        "per_second": per_second,
+        "of_the_possible": relative_to_maximum,
+        "put_p50_us": puts.latency_us(50.0),
+        "free_p50_us": free.latency_us(50.0),
+        "wait_p50_us": contended.latency_us(50.0),
+        "wait_max_us": contended.latency_us(100.0),
+    });
+    let text = format!(
+        "{clients} clients want one lock: it changes hands {per_second} times per second, {:.0} % of what two puts in turn would allow\n\
+         waiting for it: p50 {} ms, longest {} ms\n\
+         one client alone: a put takes {} ms, a free lock {} ms",
+        100.0 * relative_to_maximum,
+        ms(contended.latency_us(50.0)),
+        ms(contended.latency_us(100.0)),
+        ms(puts.latency_us(50.0)),
+        ms(free.latency_us(50.0)),
+    );
+    Summary { json, text, failure: None }
 }

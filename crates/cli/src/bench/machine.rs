@@ -7,11 +7,11 @@ use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::time::{Duration, Instant};
 
-use hdrhistogram::Histogram;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::super::exit::Failure;
-use super::latencies::histogram;
+use super::latencies::Calls;
+use super::report::Summary;
 
 /// The minimum size of a write to a log.
 const BLOCK_BYTES: usize = 4096;
@@ -24,14 +24,6 @@ const BUSY: Duration = Duration::from_secs(3);
 /// If a thread that was ready to run did not run for this long, the cause was more than another thread's time slice.
 const STALL_MIN: Duration = Duration::from_millis(5);
 
-/// Medians, in microseconds.
-pub(super) struct MachineReport {
-    sync: u64,
-    round_trip: u64,
-    put: u64,
-    stalls: Stalls,
-}
-
 /// The longest and the total time for which a busy thread did not run.
 #[derive(Clone, Copy, Default)]
 struct Stalls {
@@ -40,14 +32,14 @@ struct Stalls {
 }
 
 /// Measures the machine, with the disk that contains `folder`.
-pub(super) fn measure(folder: &std::path::Path) -> Result<MachineReport, Failure> {
+pub(super) fn measure(folder: &std::path::Path) -> Result<Summary, Failure> {
     measured(folder).map_err(|error| Failure::Failed(format!("cannot measure this machine: {error}")))
 }
 
-fn measured(folder: &std::path::Path) -> io::Result<MachineReport> {
+fn measured(folder: &std::path::Path) -> io::Result<Summary> {
     let mut disk = Disk::new(folder)?;
     let mut peer = Peer::new()?;
-    let [mut sync, mut round_trip, mut put] = [(); 3].map(|()| histogram());
+    let [mut sync, mut round_trip, mut put] = [(); 3].map(|()| Calls::default());
     // The measurements are interleaved, so that other load affects them equally.
     for _ in 0..REPETITIONS {
         timed(&mut sync, || disk.write())?;
@@ -58,9 +50,33 @@ fn measured(folder: &std::path::Path) -> io::Result<MachineReport> {
             peer.round_trip()
         })?;
     }
-    let median = |latencies: &Histogram<u64>| latencies.value_at_quantile(0.5);
-    let (sync, round_trip, put) = (median(&sync), median(&round_trip), median(&put));
-    Ok(MachineReport { sync, round_trip, put, stalls: stalls(disk)? })
+    let [sync_us, round_trip_us, put_us] = [sync, round_trip, put].map(|calls| calls.latency_us(50.0));
+    Ok(summary(sync_us, round_trip_us, put_us, stalls(disk)?))
+}
+
+/// The times are medians.
+fn summary(sync_us: u64, round_trip_us: u64, put_us: u64, stalls: Stalls) -> Summary {
+    let sum_us = sync_us + 2 * round_trip_us;
+    let standstill_percent =
+        u64::try_from(100 * stalls.all.as_micros() / BUSY.as_micros()).unwrap_or(u64::MAX);
+    let json = json!({
+        "sync_us": sync_us,
+        "round_trip_us": round_trip_us,
+        "sync_and_two_round_trips_us": sum_us,
+        "one_after_another_us": put_us,
+        "standstill_percent": standstill_percent,
+        "standstill_longest_us": u64::try_from(stalls.longest.as_micros()).unwrap_or(u64::MAX),
+    });
+    let text = format!(
+        "medians on this machine:\n\
+         {sync_us:>6} µs  write and sync of 4 KiB in an existing file\n\
+         {round_trip_us:>6} µs  round trip over loopback between two threads\n\
+         {sum_us:>6} µs  sum of one sync and two round trips: the minimum latency of a put\n\
+         {put_us:>6} µs  a round trip, a sync and a round trip, measured in a row\n\
+         {standstill_percent:>6} %   of the time, a core pauses for 5 ms or more under full load; the longest pause took {:.1} ms",
+        stalls.longest.as_secs_f64() * 1e3,
+    );
+    Summary { json, text, failure: None }
 }
 
 /// Measures stalls while every core computes and the disk writes. Virtual machines that exceed their CPU quota are
@@ -92,10 +108,10 @@ fn detect_stalls(until: Instant) -> Stalls {
     stalls
 }
 
-fn timed(latencies: &mut Histogram<u64>, what: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+fn timed(latencies: &mut Calls, what: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let began = Instant::now();
     what()?;
-    latencies.saturating_record(u64::try_from(began.elapsed().as_micros()).unwrap_or(u64::MAX));
+    latencies.record(began.elapsed());
     Ok(())
 }
 
@@ -144,44 +160,5 @@ impl Peer {
         let mut message = [0; MESSAGE_BYTES];
         self.0.write_all(&message)?;
         self.0.read_exact(&mut message)
-    }
-}
-
-impl MachineReport {
-    /// The time of one sync and two round trips, each measured on its own.
-    fn sum(&self) -> u64 {
-        self.sync + 2 * self.round_trip
-    }
-
-    pub(super) fn json(&self) -> Value {
-        json!({
-            "sync_us": self.sync,
-            "round_trip_us": self.round_trip,
-            "sync_and_two_round_trips_us": self.sum(),
-            "one_after_another_us": self.put,
-            "standstill_percent": self.standstill_percent(),
-            "standstill_longest_us": u64::try_from(self.stalls.longest.as_micros()).unwrap_or(u64::MAX),
-        })
-    }
-
-    pub(super) fn text(&self) -> String {
-        format!(
-            "medians on this machine:\n\
-             {:>6} µs  write and sync of 4 KiB in an existing file\n\
-             {:>6} µs  round trip over loopback between two threads\n\
-             {:>6} µs  sum of one sync and two round trips: the minimum latency of a put\n\
-             {:>6} µs  a round trip, a sync and a round trip, measured in a row\n\
-             {:>6} %   of the time, a core pauses for 5 ms or more under full load; the longest pause took {:.1} ms",
-            self.sync,
-            self.round_trip,
-            self.sum(),
-            self.put,
-            self.standstill_percent(),
-            self.stalls.longest.as_secs_f64() * 1e3,
-        )
-    }
-
-    fn standstill_percent(&self) -> u64 {
-        u64::try_from(100 * self.stalls.all.as_micros() / BUSY.as_micros()).unwrap_or(u64::MAX)
     }
 }

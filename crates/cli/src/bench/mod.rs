@@ -29,17 +29,14 @@ use serde_json::json;
 use tempfile::TempDir;
 use tokio::signal::unix::SignalKind;
 
-use self::copies::CopyReport;
-use self::gaps::{GapReport, LeaderEvent};
+use self::gaps::LeaderEvent;
 use self::keys::{Distribution, KEYS_MAX};
 use self::kubernetes::Kubernetes;
 use self::load::{Load, Mix};
-use self::locks::LockReport;
-use self::machine::MachineReport;
-use self::report::Report;
+use self::report::{Report, Summary};
 use self::stores::RedisWrite;
 use self::target::{Store, Targets};
-use self::watchers::{Beside, BesideReport, WatchReport};
+use self::watchers::Beside;
 use super::exit::{self, Failure};
 use crate::client::connect::{ConnectArgs, available_cores, block_on_half_of_the_cores};
 use crate::io::interrupts::Interrupts;
@@ -194,12 +191,7 @@ enum Measured {
     /// All keys were written.
     Filled,
     Throughput(Box<Report>),
-    Gaps(GapReport),
-    Copy(Box<CopyReport>),
-    Machine(MachineReport),
-    Watch(Box<WatchReport>),
-    Beside(BesideReport),
-    Lock(Box<LockReport>),
+    Other(Summary),
 }
 
 impl Bench {
@@ -212,29 +204,17 @@ impl Bench {
             // A signal drops the measurement, which stops all servers that this command started.
             Interrupts::of(&[SignalKind::terminate(), SignalKind::interrupt()])?.end(self.measure()).await
         })?;
-        let (json, text, failure) = match &measured {
+        let Summary { json, text, failure } = match measured {
             Measured::Filled if self.json => return output::json(&json!({ "keys": self.keys })),
             Measured::Filled => return Ok(()),
-            Measured::Throughput(report) => (report.json(), report.text(), report.failure()),
-            Measured::Gaps(report) => (report.json(), report.text(), report.failure()),
-            Measured::Copy(report) => (report.json(), report.text(), report.failure()),
-            Measured::Machine(report) => (report.json(), report.text(), None),
-            Measured::Watch(report) => (report.json(), report.text(), None),
-            Measured::Beside(report) => (report.json(), report.text(), None),
-            Measured::Lock(report) => (report.json(), report.text(), None),
+            Measured::Throughput(report) => {
+                self.plot.as_ref().map_or(Ok(()), |path| plot::write(&report, path))?;
+                Summary { json: report.json(), text: report.text(), failure: report.failure() }
+            }
+            Measured::Other(summary) => summary,
         };
-        if let (Some(path), Measured::Throughput(report)) = (&self.plot, &measured) {
-            plot::write(report, path)?;
-        }
-        if self.json {
-            output::json(&json)?;
-        } else {
-            output::line(&text)?;
-        }
-        match failure {
-            None => Ok(()),
-            Some(failure) => Err(Failure::Failed(failure)),
-        }
+        output::result(self.json, json, &text)?;
+        failure.map_or(Ok(()), |failure| Err(Failure::Failed(failure)))
     }
 
     async fn measure(&self) -> Result<Measured, Failure> {
@@ -245,18 +225,13 @@ impl Bench {
             return Err(Failure::Usage("--redis-write requires --store redis, and --mix put".to_owned()));
         }
         if self.machine {
-            return machine::measure(&std::env::temp_dir()).map(Measured::Machine);
+            return machine::measure(&std::env::temp_dir()).map(Measured::Other);
         }
         if self.local {
             return self.measure_local().await;
         }
-        let targets = Targets::connect(
-            self.store,
-            &self.connect,
-            self.connections,
-            self.redis_write.unwrap_or_default(),
-        )
-        .await?;
+        let redis_write = self.redis_write.unwrap_or_default();
+        let targets = Targets::connect(self.store, &self.connect, self.connections, redis_write).await?;
         if self.fill {
             self.load().fill(&targets).await?;
             return Ok(Measured::Filled);
@@ -271,16 +246,14 @@ impl Bench {
         targets: Targets,
     ) -> Result<Measured, Failure> {
         let load = self.load();
-        Ok(match (self.watchers, self.beside) {
+        Ok(Measured::Other(match (self.watchers, self.beside) {
             (Some(watchers), Some(beside)) => {
-                Measured::Beside(watchers::measure_beside(&targets, load, watchers, beside).await?)
+                watchers::measure_beside(&targets, load, watchers, beside).await?
             }
-            (Some(watchers), None) => {
-                Measured::Watch(Box::new(watchers::measure(cluster, &targets, load, watchers).await?))
-            }
-            (None, _) if self.lock => Measured::Lock(Box::new(locks::measure(&targets, load).await?)),
+            (Some(watchers), None) => watchers::measure(cluster, &targets, load, watchers).await?,
+            (None, _) if self.lock => locks::measure(&targets, load).await?,
             (None, _) => return self.measure_throughput(&targets).await,
-        })
+        }))
     }
 
     async fn measure_throughput(&self, targets: &Targets) -> Result<Measured, Failure> {
@@ -305,12 +278,12 @@ impl Bench {
         let measured = match self.event {
             None if self.copy => {
                 let targets = Targets::Raftmap(clients);
-                Measured::Copy(Box::new(copies::measure(&mut cluster, &targets, self.load()).await?))
+                Measured::Other(copies::measure(&mut cluster, &targets, self.load()).await?)
             }
             None => self.measure_targets(Some(&mut cluster), Targets::Raftmap(clients)).await?,
             Some(event) => {
                 let gaps = gaps::measure(&mut cluster, &clients, self.load(), event, self.events).await?;
-                Measured::Gaps(gaps)
+                Measured::Other(gaps)
             }
         };
         cluster.stop_all().await?;

@@ -3,6 +3,7 @@
 use std::path::Path;
 
 use plotters::coord::ranged1d::{AsRangedCoord, ValueFormatter};
+use plotters::coord::types::RangedCoordf64;
 use plotters::prelude::*;
 use raftmap_node::backup::OutFile;
 
@@ -44,12 +45,12 @@ fn draw<'a>(report: &Report, backend: SVGBackend<'a>) -> Drawn<'a> {
     let root = backend.into_drawing_area();
     root.fill(&WHITE)?;
     let panels = root.titled(&report.title(), FONT)?.split_evenly((3, 1));
-    let seconds = report.seconds();
+    let seconds = &report.seconds;
     let over_time = |name, colour, of: fn(&Second) -> f64| {
         let points = seconds.iter().map(|second| (second.ended.as_secs_f64(), of(second))).collect();
         Curve { name, colour, points }
     };
-    let end = report.measured().as_secs_f64().max(1.0);
+    let end = report.measured.as_secs_f64().max(1.0);
     let rate = over_time("all requests", BLUE, |second| second.per_second);
     panel(&panels[0], ["Requests per second", "seconds", ""], 0.0..end, &[rate])?;
     let p50 = over_time("p50", BLUE, |second| in_ms(second.p50_us));
@@ -60,7 +61,12 @@ fn draw<'a>(report: &Report, backend: SVGBackend<'a>) -> Drawn<'a> {
         Curve { name, colour, points }
     });
     let curves: Vec<_> = by_kind.collect();
-    panel(&panels[2], ["Latency by percentile", "percentile", "ms"], Nines, &curves)?;
+    panel(
+        &panels[2],
+        ["Latency by percentile", "percentile", "ms"],
+        NinesAxis((0.0..NINES).into()),
+        &curves,
+    )?;
     root.present()
 }
 
@@ -113,20 +119,7 @@ fn percentile(nines: f64) -> f64 {
 }
 
 /// The percentile axis, with a mark at each whole nine.
-struct Nines;
-
-impl AsRangedCoord for Nines {
-    type CoordDescType = NinesAxis;
-    type Value = f64;
-}
-
-impl From<Nines> for NinesAxis {
-    fn from(_: Nines) -> Self {
-        Self((0.0..NINES).into())
-    }
-}
-
-struct NinesAxis(plotters::coord::types::RangedCoordf64);
+struct NinesAxis(RangedCoordf64);
 
 impl Ranged for NinesAxis {
     type FormatOption = plotters::coord::ranged1d::NoDefaultFormatting;

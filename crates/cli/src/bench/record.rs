@@ -31,11 +31,10 @@ pub(super) struct Recorder {
 impl Recorder {
     /// Creates a recorder. The measurement starts after the warm-up time.
     pub(super) fn new(load: Load) -> Self {
-        let share = || Arc::new(Mutex::new(Measurements::new()));
-        let progress = if load.progress { progress_line() } else { ProgressBar::hidden() };
+        let progress = progress_line(load);
         progress.set_message("warming up");
         Self {
-            shares: std::iter::repeat_with(share).take(SHARES).collect(),
+            shares: std::iter::repeat_with(Arc::default).take(SHARES).collect(),
             begin: Instant::now() + load.warm_up,
             report: Report::new(load),
             progress,
@@ -71,8 +70,8 @@ impl Recorder {
     }
 
     fn gather(&mut self) -> Second {
-        let (began, ended) = (self.report.measured(), self.begin.elapsed());
-        let mut all = Measurements::new();
+        let (began, ended) = (self.report.measured, self.begin.elapsed());
+        let mut all = Measurements::default();
         for share in &self.shares {
             let mut measurements = share.lock().unwrap_or_else(PoisonError::into_inner);
             all.add(&measurements);
@@ -91,7 +90,7 @@ impl Recorder {
     }
 }
 
-pub(super) fn progress_line() -> ProgressBar {
+pub(super) fn progress_line(load: Load) -> ProgressBar {
     let style = ProgressStyle::with_template("{msg}").expect("the template is well-formed");
-    ProgressBar::new_spinner().with_style(style)
+    if load.progress { ProgressBar::new_spinner().with_style(style) } else { ProgressBar::hidden() }
 }

@@ -8,16 +8,26 @@ use serde_json::{Value, json};
 use super::latencies::{Calls, Measurements, PERCENTILES, Second};
 use super::load::Load;
 
+/// What a measurement prints.
+pub(super) struct Summary {
+    pub(super) json: Value,
+    pub(super) text: String,
+    /// What went wrong, if anything.
+    pub(super) failure: Option<String>,
+}
+
 pub(super) struct Report {
     load: Load,
     all: Measurements,
-    measured: Duration,
-    seconds: Vec<Second>,
+    /// The duration of the measurement.
+    pub(super) measured: Duration,
+    /// The run, second by second.
+    pub(super) seconds: Vec<Second>,
 }
 
 impl Report {
     pub(super) fn new(load: Load) -> Self {
-        Self { load, all: Measurements::new(), measured: Duration::ZERO, seconds: Vec::new() }
+        Self { load, all: Measurements::default(), measured: Duration::ZERO, seconds: Vec::new() }
     }
 
     /// Adds new measurements. `measured` is the total time so far. `second` is their point in the time series, or
@@ -32,16 +42,6 @@ impl Report {
         self.all.puts.per_second(self.measured)
     }
 
-    /// The duration of the measurement.
-    pub(super) fn measured(&self) -> Duration {
-        self.measured
-    }
-
-    /// The run, second by second.
-    pub(super) fn seconds(&self) -> &[Second] {
-        &self.seconds
-    }
-
     /// The kinds of requests in the run.
     pub(super) fn kinds(&self) -> Vec<(&'static str, &Calls)> {
         let kinds = [("puts", &self.all.puts), ("gets", &self.all.gets)];
@@ -50,7 +50,7 @@ impl Report {
 
     pub(super) fn json(&self) -> Value {
         let load = &self.load;
-        let calls = |calls: &Calls| if calls.is_empty() { Value::Null } else { calls.json(self.measured()) };
+        let calls = |calls: &Calls| if calls.is_empty() { Value::Null } else { calls.json(self.measured) };
         json!({
             "clients": load.clients,
             "connections": load.connections,
@@ -60,7 +60,7 @@ impl Report {
             "gets_percent": load.mix.gets_percent,
             "rate": load.rate,
             "warm_up_seconds": load.warm_up.as_secs(),
-            "seconds": self.measured().as_secs_f64().round(),
+            "seconds": self.measured.as_secs_f64().round(),
             "puts": calls(&self.all.puts),
             "gets": calls(&self.all.gets),
             "each_second": self.seconds.iter().map(Second::json).collect::<Vec<_>>(),
@@ -78,7 +78,7 @@ impl Report {
             load.value_bytes,
             load.keys,
             load.distribution,
-            self.measured().as_secs_f64().round(),
+            self.measured.as_secs_f64().round(),
             load.warm_up.as_secs(),
         )
     }
@@ -91,7 +91,7 @@ impl Report {
         text.push_str("   failed");
         for (name, calls) in self.kinds() {
             text.push('\n');
-            text.push_str(&calls.row(name, self.measured()));
+            text.push_str(&calls.row(name, self.measured));
         }
         text
     }
@@ -136,7 +136,7 @@ mod tests {
         };
         let mut report = Report::new(load);
         for us in 1..=1000 {
-            let mut measurements = Measurements::new();
+            let mut measurements = Measurements::default();
             measurements.puts.record(Duration::from_micros(us));
             report.add(&measurements, Duration::from_millis(2 * us), None);
         }

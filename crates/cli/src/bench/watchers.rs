@@ -16,6 +16,7 @@ use super::coordination::Coordinator;
 use super::keys::{PREFIX, key};
 use super::latencies::{Calls, ms};
 use super::load::Load;
+use super::report::Summary;
 use super::target::Targets;
 
 /// The pause between two changes, so that the servers are idle before each.
@@ -34,16 +35,9 @@ pub(super) enum Beside {
     Busy,
 }
 
-/// The rate of puts with and without watchers.
-pub(super) struct BesideReport {
-    watchers: u32,
-    /// Puts per second before, with and after the watchers.
-    puts: [f64; 3],
-}
-
 /// The time from the acknowledgement of a put until its change arrives at the watchers. A change that arrives earlier
 /// counts as 0.
-pub(super) struct WatchReport {
+struct WatchReport {
     watchers: u32,
     connections: u16,
     /// All arrivals.
@@ -69,7 +63,7 @@ pub(super) async fn measure(
     targets: &Targets,
     load: Load,
     watchers: u32,
-) -> Result<WatchReport, Failure> {
+) -> Result<Summary, Failure> {
     let (key, client) = (Bytes::from(format!("{PREFIX}watched")), Coordinator::of_client(targets, 0).await?);
     client.put(key.clone(), Vec::new()).await?;
     let before = cluster.as_deref_mut().map(memory_kib).transpose()?;
@@ -78,7 +72,7 @@ pub(super) async fn measure(
     drop(sender);
     wait_for_all(&mut arrivals, watchers, STARTED).await?;
     let watched = cluster.map(memory_kib).transpose()?;
-    let [mut each, mut last, mut last_from_sending] = [Calls::new(), Calls::new(), Calls::new()];
+    let [mut each, mut last, mut last_from_sending] = [Calls::default(), Calls::default(), Calls::default()];
     let until = Instant::now() + load.measured;
     while Instant::now() < until {
         sleep(PAUSE).await;
@@ -93,7 +87,9 @@ pub(super) async fn measure(
         last_from_sending.record(at_last - sent);
     }
     let memory_kib = before.zip(watched).map(|(before, watched)| [before, watched]);
-    Ok(WatchReport { watchers, connections: load.connections, each, last, last_from_sending, memory_kib })
+    let report =
+        WatchReport { watchers, connections: load.connections, each, last, last_from_sending, memory_kib };
+    Ok(Summary { json: report.json(), text: report.text(), failure: None })
 }
 
 /// Measures puts to all keys before, while and after there are watchers.
@@ -102,7 +98,7 @@ pub(super) async fn measure_beside(
     load: Load,
     watchers: u32,
     beside: Beside,
-) -> Result<BesideReport, Failure> {
+) -> Result<Summary, Failure> {
     load.fill(targets).await?;
     let before = load.run(targets).await?.puts_per_second();
     let watched = |n| match beside {
@@ -117,7 +113,15 @@ pub(super) async fn measure_beside(
     watching.shutdown().await;
     draining.abort();
     let after = load.run(targets).await?.puts_per_second();
-    Ok(BesideReport { watchers, puts: [before, beside, after] })
+
+    // The rate with watchers, relative to that without them.
+    let ratio = (200.0 * beside / (before + after)).round() / 100.0;
+    let json = json!({ "watchers": watchers, "puts_per_second": [before, beside, after], "ratio": ratio });
+    let text = format!(
+        "{beside:.0} puts/s beside {watchers} watchers, {before:.0} before and {after:.0} after them: {:.0} %",
+        100.0 * ratio
+    );
+    Ok(Summary { json, text, failure: None })
 }
 
 /// Starts the watches. Each watcher reports its start, and then every change.
@@ -189,29 +193,8 @@ fn memory_kib(cluster: &mut LocalCluster) -> Result<u64, Failure> {
     Ok(sum)
 }
 
-impl BesideReport {
-    /// The rate with watchers, relative to that without them.
-    fn ratio(&self) -> f64 {
-        let [before, beside, after] = self.puts;
-        (200.0 * beside / (before + after)).round() / 100.0
-    }
-
-    pub(super) fn json(&self) -> Value {
-        json!({ "watchers": self.watchers, "puts_per_second": self.puts, "ratio": self.ratio() })
-    }
-
-    pub(super) fn text(&self) -> String {
-        let [before, beside, after] = self.puts;
-        format!(
-            "{beside:.0} puts/s beside {} watchers, {before:.0} before and {after:.0} after them: {:.0} %",
-            self.watchers,
-            100.0 * self.ratio()
-        )
-    }
-}
-
 impl WatchReport {
-    pub(super) fn json(&self) -> Value {
+    fn json(&self) -> Value {
         json!({
             "watchers": self.watchers,
             "connections": self.connections,
@@ -225,7 +208,7 @@ impl WatchReport {
         })
     }
 
-    pub(super) fn text(&self) -> String {
+    fn text(&self) -> String {
         let mut text = format!(
             "watchers {} · connections {} · changes {}\n\
              from the acknowledgement of a put to a watcher: p50 {} ms, p99 {} ms\n\

@@ -81,7 +81,7 @@ impl Load {
 
     /// Writes every key once, so that gets find a value.
     pub(super) async fn fill(&self, targets: &Targets) -> Result<(), Failure> {
-        let (pool, line) = (pool(), if self.progress { progress_line() } else { ProgressBar::hidden() });
+        let (pool, line) = (pool(), progress_line(*self));
         let filled = try_join_all((0..FILLERS).map(|n| self.fill_share(targets, n, &pool, &line))).await;
         line.finish_and_clear();
         filled.map(drop)

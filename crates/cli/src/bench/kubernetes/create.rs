@@ -16,7 +16,7 @@ use crate::exit::Failure;
 
 pub(super) async fn measure(setup: &Setup) -> Result<Report, Failure> {
     let servers = Servers::connect(&setup.endpoints).await?;
-    let (next, calls) = (Cell::new(0), RefCell::new(Calls::new()));
+    let (next, calls) = (Cell::new(0), RefCell::new(Calls::default()));
     let (usage, began) = (Usage::start(&setup.pids), Instant::now());
     try_join_all((0..setup.clients).map(|_| create_next(&setup.objects, &servers, &next, &calls))).await?;
     let calls = calls.into_inner();

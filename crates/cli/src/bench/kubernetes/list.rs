@@ -35,7 +35,7 @@ pub(super) struct List {
 impl List {
     pub(super) async fn measure(&self, setup: &Setup) -> Result<Report, Failure> {
         let servers = Servers::connect(&setup.endpoints).await?;
-        let (mut lists, mut pods) = (Calls::new(), 0);
+        let (mut lists, mut pods) = (Calls::default(), 0);
         let (usage, began) = (Usage::start(&setup.pids), Instant::now());
         for number in 0..self.lists.get() {
             let prefix = if self.by_namespace { namespace(number) } else { PODS.to_owned() };

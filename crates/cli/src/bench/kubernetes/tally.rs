@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use super::report::percentiles;
 use crate::bench::latencies::Calls;
 
+#[derive(Default)]
 pub(super) struct Tally {
     pub(super) renewals: Calls,
     pub(super) updates: Calls,
@@ -18,12 +19,6 @@ pub(super) struct Tally {
 }
 
 impl Tally {
-    pub(super) fn new() -> Self {
-        let (renewals, updates, events, compactions) =
-            (Calls::new(), Calls::new(), Calls::new(), Calls::new());
-        Self { renewals, updates, events, compactions, skipped: 0 }
-    }
-
     pub(super) fn add(&mut self, other: &Self) {
         self.renewals.add(&other.renewals);
         self.updates.add(&other.updates);
@@ -33,7 +28,7 @@ impl Tally {
     }
 
     pub(super) fn writes(&self) -> Calls {
-        let mut writes = Calls::new();
+        let mut writes = Calls::default();
         writes.add(&self.renewals);
         writes.add(&self.updates);
         writes

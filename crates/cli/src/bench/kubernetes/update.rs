@@ -17,7 +17,7 @@ use tokio::time::{interval_at, sleep, sleep_until, timeout};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::grpc::Servers;
-use super::ledger::{Change, Ledger};
+use super::ledger::Change;
 use super::list::list;
 use super::objects::{LEASES, Objects, PODS, write};
 use super::report::Report;
@@ -69,7 +69,7 @@ impl Update {
     pub(super) async fn measure(self, setup: &Setup) -> Result<Report, Failure> {
         let servers = Servers::connect(&setup.endpoints).await?;
         let (revisions, revision) = Self::read_revisions(&servers, &setup.objects).await?;
-        let records = Rc::new(RefCell::new(Records { ledger: Ledger::default(), tally: Tally::new() }));
+        let records = Rc::new(RefCell::new(Records::default()));
         let watch_servers = Servers::connect(&setup.endpoints).await?;
         timeout(STALL_TIMEOUT, watches::start(&watch_servers, setup.objects, revision, &records))
             .await
@@ -86,7 +86,7 @@ impl Update {
             next_node: Cell::new(0),
             records,
         });
-        let mut total = Tally::new();
+        let mut total = Tally::default();
         let took = tokio::select! {
             took = Rc::clone(&run).write_all() => took?,
             Err(failure) = run.show_progress(&mut total), if setup.progress => return Err(failure),
@@ -261,7 +261,7 @@ impl Run {
         let mut since = self.began;
         loop {
             ticks.tick().await;
-            let tally = mem::replace(&mut self.records.borrow_mut().tally, Tally::new());
+            let tally = mem::take(&mut self.records.borrow_mut().tally);
             total.add(&tally);
             let took = mem::replace(&mut since, Instant::now()).elapsed();
             output::line(&format!("{:>4} s: {}", self.began.elapsed().as_secs(), tally.text(took)))?;

@@ -23,6 +23,7 @@ use crate::exit::Failure;
 const WATCHES_PER_STREAM: usize = 100;
 
 /// What writers and watches record.
+#[derive(Default)]
 pub(super) struct Records {
     pub(super) ledger: Ledger,
     /// Since the last line of progress.
