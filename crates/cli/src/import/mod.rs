@@ -11,6 +11,7 @@
 mod etcd;
 mod existing_keys;
 mod foreign;
+mod hashed;
 mod input;
 mod input_format;
 mod left_out;
@@ -22,7 +23,7 @@ pub(crate) mod send;
 mod users;
 
 use std::fs::File;
-use std::io::{self, Seek};
+use std::io::{self, BufRead, BufReader, Seek};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
@@ -33,9 +34,10 @@ use raftmap_redis::{DATABASES, map_of_database};
 use raftmap_state::MapName;
 use raftmap_state::internal::is_timer;
 use serde_json::json;
+use xxhash_rust::xxh3::Xxh3Default;
 
 use self::existing_keys::ExistingKeys;
-use self::input::hashed::Hashed;
+use self::hashed::Hashed;
 use self::input::last_lines::LastLines;
 use self::input::source::Source;
 use self::input::typed::Typing;
@@ -296,17 +298,18 @@ impl Import {
         total: &mut Counts,
     ) -> Result<Option<Progress>, Failure> {
         let (map, Source { mut file, format, database }) = (source.map(), source);
-        let mut content = Hashed::new(&file);
+        let mut hash = Xxh3Default::new();
+        let content = Hashed::new(BufReader::new(&file), |bytes| hash.update(bytes));
         let (mut timers, mut largest) = (Vec::new(), Largest::default());
         let mut has_times = false;
-        let lines = Lines::new(&mut content, format).inspect(|line| {
+        let lines = Lines::new(content, format).inspect(|line| {
             has_times |= line.as_ref().is_ok_and(|line| line.expires_at_ms.is_some());
             timers.extend(line.iter().filter(|line| is_timer(&line.key)).cloned());
             line.iter().for_each(|line| largest.add(line));
         });
         let last_lines = LastLines::read(lines.filter(is_of_user), fastrand::u64(..))
             .map_err(|error| self.malformed(&error))?;
-        let content = content.digest();
+        let content = hash.digest128();
         file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
 
         let (counts, progress) = block_on_all_cores(self.connect.with_explanation(async {
@@ -331,11 +334,11 @@ impl Import {
             } else {
                 ClusterTime::of_this_machine()
             };
-            let mut source = Hashed::new(&file);
-            let written =
-                self.write(&client, time, &mut source, format, &last_lines, progress.as_mut()).await;
+            hash.reset();
+            let source = Hashed::new(BufReader::new(&file), |bytes| hash.update(bytes));
+            let written = self.write(&client, time, source, format, &last_lines, progress.as_mut()).await;
             let written = match written {
-                Ok(_) if source.digest() != content => Err(Stop::Changed(String::new())),
+                Ok(_) if hash.digest128() != content => Err(Stop::Changed(String::new())),
                 Ok(counts) => write_timers(&client, time, timers).await.map(|()| counts),
                 failed => failed,
             };
@@ -363,7 +366,7 @@ impl Import {
         last_lines: &LastLines,
     ) -> Result<(), Failure> {
         let (mut check, mut largest) = (last_lines.check(), Largest::default());
-        let lines = Lines::new(Hashed::new(file), format).filter(is_of_user);
+        let lines = Lines::new(BufReader::new(file), format).filter(is_of_user);
         lines.filter(|line| check.is_last(line)).flatten().for_each(|line| largest.add(&line));
         file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
         largest.refusal(client).await.map_or(Ok(()), Err)
@@ -411,7 +414,7 @@ impl Import {
         &self,
         client: &Client,
         time: ClusterTime,
-        source: &mut Hashed<&File>,
+        source: impl BufRead,
         format: Format,
         last_lines: &LastLines,
         mut progress: Option<&mut Progress>,

@@ -1,11 +1,11 @@
 //! Dump files of Redis (RDB).
 
-use std::io::{self, BufRead, Read};
+use std::io::{BufRead, Read};
 
-use crc::{Digest, Table};
 use raftmap_redis::dump::{CHECKSUM, DumpError, Item, Reader, is_dump};
 
 use super::error::ForeignError;
+use crate::import::hashed::Hashed;
 use crate::import::redis::redis_copy::RedisCopy;
 
 /// Dumps with a lower header have no checksum.
@@ -13,42 +13,17 @@ const FIRST_WITH_CHECKSUM: &[u8] = b"REDIS0005";
 /// How much of what follows a dump is examined.
 const TAIL_BYTES: u64 = 64 << 10;
 
-/// Computes the checksum of the bytes that are consumed.
-struct Summed<R> {
-    input: R,
-    checksum: Digest<'static, u64, Table<16>>,
-}
-
-impl<R: BufRead> Read for Summed<R> {
-    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
-        self.input.read(out).inspect(|count| self.checksum.update(&out[..*count]))
-    }
-}
-
-impl<R: BufRead> BufRead for Summed<R> {
-    fn fill_buf(&mut self) -> io::Result<&[u8]> {
-        self.input.fill_buf()
-    }
-
-    fn consume(&mut self, count: usize) {
-        if let Ok(bytes) = self.input.fill_buf() {
-            self.checksum.update(&bytes[..count]);
-        }
-        self.input.consume(count);
-    }
-}
-
 /// Checks the checksum of a dump: a damaged file could have other keys and values.
 ///
 /// Redis ignores what follows it, such as the mark that ends the output of `redis-cli --rdb -`. So does this, unless that
 /// has keys, which would be lost.
 pub(crate) fn check(mut input: impl BufRead) -> Result<(), ForeignError> {
     let has_checksum = input.fill_buf()? >= FIRST_WITH_CHECKSUM;
-    let mut summed = Summed { input, checksum: CHECKSUM.digest() };
-    Reader::new(&mut summed)
+    let mut checksum = CHECKSUM.digest();
+    Reader::new(Hashed::new(&mut input, |bytes| checksum.update(bytes)))
         .and_then(|mut items| items.try_for_each(|item| item.map(drop)))
         .map_err(unreadable)?;
-    let (Summed { input, checksum }, mut rest) = (summed, Vec::new());
+    let mut rest = Vec::new();
     input.take(TAIL_BYTES).read_to_end(&mut rest)?;
     let refused = |reason: &str| Err(ForeignError::Unusable(reason.to_owned()));
     let tail = match rest.split_first_chunk() {

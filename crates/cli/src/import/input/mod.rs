@@ -1,10 +1,9 @@
 //! Reads the input of an import.
 //!
-//! `source` provides it as lines, once `detect` and `tabs` have found its format. `hashed` hashes what is read, and
-//! `last_lines` finds the last line of each key.
+//! `source` provides it as lines, once `detect` and `tabs` have found its format. `last_lines` finds the last line
+//! of each key.
 
 mod detect;
-pub(super) mod hashed;
 pub(super) mod last_lines;
 pub(super) mod source;
 mod tabs;
