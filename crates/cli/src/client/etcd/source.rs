@@ -81,14 +81,10 @@ impl<'a> Source<'a> {
         Ok((Self { access, connection }, snapshot))
     }
 
-    pub(crate) async fn revision(&mut self) -> Result<i64, ConnectError> {
-        Ok(self.call(snapshot).await?.revision)
-    }
-
     /// Whether the keys differ from those that `copied` has read. A key that has ended with its lease does not count:
     /// its copy expires, too.
     pub(crate) async fn has_changed(&mut self, copied: &Cursor) -> Result<bool, ConnectError> {
-        let mut current = Cursor::new(self.revision().await?);
+        let mut current = Cursor::new(self.call(snapshot).await?.revision);
         if current.revision == copied.revision {
             return Ok(false);
         }
@@ -155,9 +151,22 @@ impl<'a> Source<'a> {
 
     /// All leases that have not expired. `used` are those of keys, which a lagging member may not list yet.
     pub(crate) async fn leases(&mut self, used: &BTreeSet<i64>) -> Result<Leases, ConnectError> {
+        let ids: Vec<i64> = self.lease_ids().await?.union(used).copied().collect();
+        // The remaining time is rounded down, so it is 0 during the last second.
+        self.look_up_leases(&ids, |ttl| ttl >= 0).await
+    }
+
+    pub(crate) async fn lease_ids(&mut self) -> Result<BTreeSet<i64>, ConnectError> {
         let listed = self.call(async |etcd| etcd.call(LeaseLeasesRequest {}).await).await?;
-        let listed: BTreeSet<i64> = listed.leases.iter().map(|lease| lease.id).collect();
-        let ids: Vec<i64> = listed.union(used).copied().collect();
+        Ok(listed.leases.iter().map(|lease| lease.id).collect())
+    }
+
+    /// Those of the leases that exist, and whose remaining time in seconds `is_wanted`.
+    pub(crate) async fn look_up_leases(
+        &mut self,
+        ids: &[i64],
+        is_wanted: fn(i64) -> bool,
+    ) -> Result<Leases, ConnectError> {
         let mut leases = Leases::new();
         for ids in ids.chunks(LEASES_IN_FLIGHT) {
             let look_up = async |etcd: &Connection| {
@@ -165,8 +174,7 @@ impl<'a> Source<'a> {
                 try_join_all(ids.iter().map(request)).await
             };
             for (id, lease) in ids.iter().zip(self.call(look_up).await?) {
-                // The remaining time is rounded down, so it is 0 during the last second.
-                if lease.ttl >= 0 && lease.granted_ttl > 0 {
+                if is_wanted(lease.ttl) && lease.granted_ttl > 0 {
                     leases.insert(*id, lease.granted_ttl.cast_unsigned());
                 }
             }

@@ -1,7 +1,6 @@
 //! Copies the keys of a running Redis server to JSON lines.
 
 use std::collections::BTreeMap;
-use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use indicatif::ProgressBar;
@@ -13,6 +12,7 @@ use super::later_writes::Mark;
 use super::redis_copy::RedisCopy;
 use super::redis_values;
 use super::settings::Settings;
+use crate::client::cluster_time::ClusterTime;
 use crate::client::connect::ConnectArgs;
 use crate::exit::Failure;
 use crate::import::left_out::LeftOut;
@@ -241,7 +241,7 @@ impl<'a> RunningRedis<'a> {
         }
         let (replies, mut changed) =
             (reads.ignore_errors().query::<Vec<RedisResult<Value>>>(&mut self.redis)?, Vec::new());
-        let (now_ms, mut replies) = (now_ms(), replies.into_iter());
+        let (now_ms, mut replies) = (ClusterTime::of_this_machine().now_ms(), replies.into_iter());
         for (key, kind) in read {
             let transaction =
                 replies.by_ref().take(4).collect::<RedisResult<Vec<_>>>()?.pop().unwrap_or(Value::Nil);
@@ -275,7 +275,7 @@ impl<'a> RunningRedis<'a> {
             RedisValue::Hash(fields) => {
                 let mut left_ms =
                     self.times_left(["HPTTL", "FIELDS"], key, fields.iter().map(|(name, ..)| name))?;
-                let now_ms = now_ms();
+                let now_ms = ClusterTime::of_this_machine().now_ms();
                 fields.retain_mut(|(.., time_ms)| {
                     let left_ms = left_ms.next().unwrap_or(NO_EXPIRY);
                     *time_ms = u64::try_from(left_ms).ok().map(|left_ms| now_ms.saturating_add(left_ms));
@@ -324,9 +324,4 @@ impl<'a> RunningRedis<'a> {
         }
         Ok(left_ms.into_iter())
     }
-}
-
-fn now_ms() -> u64 {
-    u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis())
-        .unwrap_or(u64::MAX)
 }

@@ -132,12 +132,13 @@ impl<'a> Mirror<'a> {
     /// Copies the changes of keys and leases up to now, and compares the keys that have changed.
     pub(super) async fn update(&mut self) -> Result<(), Error> {
         self.catch_up().await?;
-        let listed = reads::lease_ids(&mut self.source).await?;
+        let listed = self.source.lease_ids().await?;
         let mut leases = self.leases.end_others(&listed);
         // The keys of these leases were deleted before the list was made.
         self.catch_up().await?;
         leases.retain(|id, _| !self.leases.contains(*id));
-        let granted = reads::leases(&mut self.source, &self.leases.unknown(&listed)).await?;
+        // This includes expired leases, which a read-only etcd cannot remove.
+        let granted = self.source.look_up_leases(&self.leases.unknown(&listed), |_| true).await?;
         leases.extend(self.leases.learn(granted));
         self.write(Vec::new(), &leases).await?;
         self.verify_changed().await

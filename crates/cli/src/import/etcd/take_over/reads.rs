@@ -1,17 +1,15 @@
 //! The reads of etcd whose cost does not depend on the number of its keys.
 
-use std::collections::BTreeSet;
-
 use bytes::Bytes;
 use connectrpc::{ConnectError, ErrorCode};
 use futures::future::try_join_all;
-use raftmap_etcd_proto::etcdserverpb::{LeaseLeasesRequest, LeaseTimeToLiveRequest, RangeRequest};
+use raftmap_etcd_proto::etcdserverpb::RangeRequest;
 use raftmap_etcd_proto::mvccpb::KeyValue;
 
 use crate::client::etcd::connection::Connection;
-use crate::client::etcd::source::{ALL_KEYS, Leases, Source};
+use crate::client::etcd::source::{ALL_KEYS, Source};
 
-/// How many keys or leases to look up at a time.
+/// How many keys to look up at a time.
 pub(super) const IN_FLIGHT: usize = 64;
 
 /// The current revision of the cluster. Afterwards, the member has applied all earlier changes.
@@ -29,26 +27,6 @@ pub(super) async fn keys(
     let request = |key: &Bytes| RangeRequest { key: key.clone(), revision, ..RangeRequest::default() };
     let read = async |etcd: &Connection| try_join_all(keys.iter().map(|key| etcd.call(request(key)))).await;
     Ok(source.call(read).await?.into_iter().map(|mut found| found.kvs.pop()).collect())
-}
-
-pub(super) async fn lease_ids(source: &mut Source<'_>) -> Result<BTreeSet<i64>, ConnectError> {
-    let listed = source.call(async |etcd| etcd.call(LeaseLeasesRequest {}).await).await?;
-    Ok(listed.leases.iter().map(|lease| lease.id).collect())
-}
-
-/// Those of the leases that still exist. This includes expired ones that a read-only etcd cannot remove.
-pub(super) async fn leases(source: &mut Source<'_>, ids: &[i64]) -> Result<Leases, ConnectError> {
-    let mut leases = Leases::new();
-    for ids in ids.chunks(IN_FLIGHT) {
-        let look_up = async |etcd: &Connection| {
-            let request = |&id| etcd.call(LeaseTimeToLiveRequest { id, keys: false });
-            try_join_all(ids.iter().map(request)).await
-        };
-        let granted = source.call(look_up).await?.into_iter().map(|lease| lease.granted_ttl);
-        let existing = ids.iter().zip(granted).filter(|(_, seconds)| *seconds > 0);
-        leases.extend(existing.map(|(id, seconds)| (*id, seconds.cast_unsigned())));
-    }
-    Ok(leases)
 }
 
 pub(super) fn is_compacted(error: &ConnectError) -> bool {
