@@ -1,11 +1,9 @@
 //! `raftmap backup`.
 
-use std::io::{IsTerminal, stderr};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
 use raftmap_client::{Client, Code, Error};
 use raftmap_node::backup::{BackupReader, BackupSummary};
 use raftmap_state::Discarded;
@@ -13,8 +11,8 @@ use serde_json::json;
 
 use crate::client::connect::ConnectArgs;
 use crate::exit::{self, Failure};
-use crate::io::output;
 use crate::io::sink::Sink;
+use crate::io::{output, progress};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -129,7 +127,7 @@ async fn attempt_backup(client: &Client, is_insecure: bool, out: &mut Sink) -> R
     // Until a server has started the backup, the client itself retries.
     let mut backup =
         client.backup().await.map_err(|error| Stop::Failed(backup_failed(error, is_insecure)))?;
-    let bar = progress_bar(backup.bytes_expected(), "received");
+    let bar = progress::of_bytes(backup.bytes_expected(), "received");
     let mut reader = BackupReader::new(Discarded);
     let interrupted =
         |reason: &dyn std::fmt::Display| Stop::Retry(format!("the backup was interrupted: {reason}"));
@@ -163,16 +161,4 @@ fn backup_failed(error: Error, is_insecure: bool) -> Failure {
         _ if exit::is_unanswered(cause) => Failure::Unanswered { message, maybe_applied: false },
         _ => Failure::Failed(message),
     }
-}
-
-/// A progress bar for about `bytes` bytes. Hidden if standard error is not a terminal.
-pub(crate) fn progress_bar(bytes: u64, verb: &str) -> ProgressBar {
-    if !stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    // The size of a pipe is unknown.
-    let amount = if bytes == 0 { "{bytes}" } else { "{bar:40} {bytes} of about {total_bytes}" };
-    let template = format!("{amount} {verb}, {{bytes_per_sec}}");
-    let style = ProgressStyle::with_template(&template);
-    ProgressBar::new(bytes).with_style(style.expect("the template is well-formed"))
 }

@@ -9,10 +9,9 @@ use indicatif::ProgressBar;
 use raftmap_node::backup::{BackupError, BackupHeader, BackupSummary, Origin, is_backup, read_from};
 use raftmap_state::{Ingest, SnapshotInstall};
 
-use super::backup::progress_bar;
 use crate::exit::Failure;
-use crate::io::output;
 use crate::io::packing::{self, Unpacked};
+use crate::io::{output, progress};
 
 /// Files that may be meant as a backup: their signatures with their offsets, and what to do.
 const OTHER_KINDS: [(usize, &[u8], &str); 1] =
@@ -58,7 +57,7 @@ impl BackupFile {
 
     /// A bar for reading the file this many times.
     pub(crate) fn progress_bar(&self, passes: u64) -> ProgressBar {
-        progress_bar(passes * self.bytes.unwrap_or(0), "read")
+        progress::of_bytes(passes * self.bytes.unwrap_or(0), "read")
     }
 
     /// The bytes of the backup, from its start.

@@ -11,11 +11,11 @@ use raftmap_node::stopped::{RecoverError, Survivor, Survivors};
 use raftmap_raft::{LogPosition, Membership, NodeId};
 use serde_json::{Value, json};
 
-use super::backup::{progress_bar, report, summary_text};
+use super::backup::{report, summary_text};
 use super::check::data_directory;
 use crate::exit::{self, Failure};
 use crate::io::confirm::confirm;
-use crate::io::output;
+use crate::io::{output, progress};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -100,7 +100,7 @@ impl Recover {
             confirm_fence(&survivor, out)?;
         }
         let (options, entries) = (restore_options(&survivor), missing_entries(&survivor));
-        let bar = progress_bar(0, "written");
+        let bar = progress::of_bytes(0, "written");
         let (summary, lost) =
             survivor.write_backup_of_the_rest(file, |bytes| bar.inc(bytes)).map_err(failure)?;
         bar.finish_and_clear();

@@ -1,7 +1,6 @@
 //! `raftmap export`.
 
 mod etcd;
-mod progress;
 mod redis;
 
 use std::path::{Path, PathBuf};
@@ -16,16 +15,16 @@ use raftmap_state::MapName;
 use raftmap_state::internal::is_timer;
 use serde_json::{Map, Value, json};
 
-use self::progress::progress_bar;
 use self::redis::{ForRedis, Server};
 use super::exit::{self, Failure};
 use super::import::lines::Format;
+use crate::backups::backup::{self, ATTEMPTS_MAX};
 use crate::client::connect::{CLUSTER_OPTIONS, ConnectArgs};
 use crate::client::map_notes;
 use crate::io::encoding::Encoding;
-use crate::io::output;
 use crate::io::sink::Sink;
 use crate::io::text::has_alternating_zeros;
+use crate::io::{marks, output, progress};
 use crate::keys::scan::{Range, RangeArgs};
 
 const EXAMPLES: &str = "\
@@ -125,9 +124,6 @@ pub(crate) struct Export {
     #[command(flatten)]
     connect: ConnectArgs,
 }
-
-/// The maximum number of attempts to export. Each may use a different server.
-const ATTEMPTS_MAX: u32 = 5;
 
 /// A larger value is in base64 in JSON lines. Escapes can make text six times as long, and imports limit lines.
 const TEXT_BYTES_MAX: usize = crate::io::text::LINE_BYTES_MAX / 8;
@@ -307,7 +303,7 @@ impl Export {
             let of_map = if map.is_empty() { String::new() } else { format!(" of the map {map}") };
             format!("{path}revision {revision}, {keys}{of_map}, {bytes} bytes, in {seconds:.2} s")
         };
-        crate::backups::backup::report(is_file, &text)
+        backup::report(is_file, &text)
     }
 }
 
@@ -321,7 +317,7 @@ async fn export_range(
 ) -> Result<Written, Stop> {
     // Until a server has started the scan, the client itself retries.
     let mut pages = range.scan(client).elements().await.map_err(Failure::of_read)?;
-    let bar = progress_bar();
+    let bar = progress::without_total();
     let (mut written, mut line) = (Written::default(), Vec::new());
     if let Some(header) = lines.header() {
         sink.write(header.as_bytes())?;
@@ -366,7 +362,7 @@ async fn has_formula(client: &Client, range: &Range, encoding: Encoding) -> Resu
     let mut pages = range.scan(client).await.map_err(Failure::of_read)?;
     while let Some(page) = pages.next_page().await.map_err(Failure::of_read)? {
         let mut cells = page.entries.iter().flat_map(|entry| [&entry.key, &entry.value]);
-        if cells.any(|cell| str::from_utf8(&encoding.encode(cell)).is_ok_and(crate::io::marks::is_formula)) {
+        if cells.any(|cell| str::from_utf8(&encoding.encode(cell)).is_ok_and(marks::is_formula)) {
             return Ok(true);
         }
     }
@@ -418,11 +414,7 @@ impl Lines {
     fn header(self) -> Option<String> {
         let name = |name| self.encoding.name(name);
         let expiry = if self.has_expiry { ",expires_at_ms" } else { "" };
-        let marks = if self.marks == Marks::InColumn {
-            format!(",{}", crate::io::marks::COLUMN)
-        } else {
-            String::new()
-        };
+        let marks = if self.marks == Marks::InColumn { format!(",{}", marks::COLUMN) } else { String::new() };
         (self.format == OutputFormat::Csv)
             .then(|| format!("{},{}{expiry}{marks}\n", name("key"), name("value")))
     }
@@ -467,12 +459,12 @@ impl Lines {
                     let text = str::from_utf8(&cell)
                         .map_err(|_| cannot("it is not text", "CSV without --base64"))?;
                     match self.marks {
-                        Marks::NotYet if crate::io::marks::is_formula(text) => {
+                        Marks::NotYet if marks::is_formula(text) => {
                             return Err(Unsupported::Formula);
                         }
-                        Marks::InColumn if crate::io::marks::is_formula(text) => {
+                        Marks::InColumn if marks::is_formula(text) => {
                             marked.push(name);
-                            write_cell(format!("{}{text}", crate::io::marks::MARK).as_bytes(), line);
+                            write_cell(format!("{}{text}", marks::MARK).as_bytes(), line);
                         }
                         _ => write_cell(&cell, line),
                     }

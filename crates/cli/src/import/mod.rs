@@ -17,7 +17,7 @@ mod input_format;
 mod left_out;
 pub(super) mod lines;
 mod numbered_lines;
-pub(crate) mod progress;
+mod progress;
 mod redis;
 pub(crate) mod send;
 mod users;
@@ -44,7 +44,7 @@ use self::input::typed::Typing;
 use self::input_format::InputFormat;
 use self::left_out::LeftOut;
 use self::lines::{Format, Line, LineError, Lines};
-use self::progress::{ImportIdentity, Progress, ProgressError, progress_bar};
+use self::progress::{ImportIdentity, Progress, ProgressError};
 use self::redis::connection::names_database;
 use self::redis::redis_copy::{Databases, RedisCopy};
 use self::redis::running_redis::Scope;
@@ -427,7 +427,7 @@ impl Import {
                 counted(counts.skipped, "key")
             );
         }
-        let bar = progress_bar(last_lines.keys(), counts.skipped);
+        let bar = crate::io::progress::of_keys(last_lines.keys()).with_position(counts.skipped);
         let mut check = last_lines.check();
         let lines = Lines::new(source, format).filter(is_of_user);
         let is_done = |line: &Result<Line, _>| line.as_ref().is_ok_and(|line| line.number <= through);

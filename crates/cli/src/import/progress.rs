@@ -12,7 +12,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use data_encoding::HEXLOWER;
-use indicatif::{ProgressBar, ProgressStyle};
 use raftmap_client::Client;
 use raftmap_client::cluster::Members;
 use raftmap_log::LockedFile;
@@ -300,13 +299,6 @@ pub(super) struct Written {
     pub(super) through: u64,
     /// One of its keys that does not expire.
     pub(super) witness: Option<Witness>,
-}
-
-pub(crate) fn progress_bar(keys: u64, skipped: u64) -> ProgressBar {
-    let style =
-        ProgressStyle::with_template("{bar:40} {human_pos} of {human_len} keys, {per_sec}, {eta} left");
-    let bar = ProgressBar::new(keys).with_style(style.expect("the template is well-formed"));
-    bar.with_position(skipped)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use raftmap_state::{KeyRange, MapName};
 use super::compare::{Comparison, Difference, Finding};
 use crate::backups::temporary::unusable_copy;
 use crate::exit::Failure;
-use crate::import::progress::progress_bar;
+use crate::io::progress;
 
 /// How many keys are shown.
 pub(super) const SAMPLES_MAX: usize = 20;
@@ -92,7 +92,7 @@ impl Plan {
         selection: &Selection,
     ) -> Result<(Self, Steps), Failure> {
         let mut file = BufWriter::new(tempfile::tempfile().map_err(unusable_copy)?);
-        let (mut plan, bar) = (Self::default(), progress_bar(comparison.backup.summary.keys, 0));
+        let (mut plan, bar) = (Self::default(), progress::of_keys(comparison.backup.summary.keys));
         for map in &selection.maps {
             for range in &selection.ranges {
                 let before = (plan.counts.in_backup(), plan.writes);

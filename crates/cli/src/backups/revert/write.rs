@@ -12,10 +12,10 @@ use super::compare::{Comparison, Difference};
 use super::plan::{Counts, Plan, SAMPLES_MAX, Step, Steps};
 use crate::backups::temporary::unusable_copy;
 use crate::exit::Failure;
-use crate::import::progress::progress_bar;
 use crate::import::send::batches::{BATCH_BYTES_MAX, BATCH_LINES_MAX};
 use crate::import::send::collection::{Collection, CollectionError};
 use crate::import::send::in_flight::{InFlight, slow_link_hint};
+use crate::io::progress;
 
 const REQUESTS_MAX: usize = 32;
 
@@ -52,7 +52,7 @@ pub(super) struct Writer<'a> {
 
 impl Writer<'_> {
     pub(super) async fn run(&self, plan: &Plan, steps: Steps) -> Result<Outcome, Failure> {
-        let (bar, mut steps) = (progress_bar(plan.writes, 0), steps.peekable());
+        let (bar, mut steps) = (progress::of_keys(plan.writes), steps.peekable());
         let mut outcome = Outcome { counts: plan.counts, ..Outcome::default() };
         let (mut in_flight, mut running) = (InFlight::new(REQUESTS_MAX), FuturesUnordered::new());
         let write_all = async {

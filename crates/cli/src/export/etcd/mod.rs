@@ -13,13 +13,13 @@ use raftmap_state::versioned::REVISION_GAP;
 use serde_json::json;
 
 use self::keys::Unsorted;
-use super::progress::progress_bar;
 use crate::backups::backup;
 use crate::client::connect::block_on;
 use crate::client::etcd::access::Access;
 use crate::client::etcd::source::{self, Cursor, Leases, Source, Users};
 use crate::exit::{self, Failure};
 use crate::io::output::counted;
+use crate::io::progress;
 use crate::io::sink::Sink;
 
 /// The default of etcd's `--quota-backend-bytes`. With a larger database, etcd refuses writes.
@@ -112,7 +112,7 @@ async fn copy(access: &Access) -> Result<MapCopy, Failure> {
         ))
     })?;
     let (mut keys, mut cursor) = (Unsorted::new()?, Cursor::new(snapshot.revision));
-    let bar = progress_bar();
+    let bar = progress::without_total();
     while let Some(page) = source.page(&mut cursor).await.map_err(unreadable)? {
         page.iter().try_for_each(|entry| keys.add(entry))?;
         bar.inc(page.len() as u64);

@@ -11,10 +11,11 @@ use raftmap_state::{KeyRange, MapName, Record, Scan};
 
 use super::census::Census;
 use super::records::RecordFile;
-use crate::backups::backup::{Stop, progress_bar};
+use crate::backups::backup::Stop;
 use crate::backups::temporary::{temporary_engine, unusable_copy};
 use crate::client::map_notes::described;
 use crate::exit::Failure;
+use crate::io::progress;
 
 const PAGE_BYTES: u64 = 1 << 20;
 
@@ -103,7 +104,7 @@ pub(super) async fn by_backup(
     };
     let (_folder, engine) = temporary_engine("export")?;
     let mut reader = BackupReader::new(engine.ingest().map_err(unusable_copy)?);
-    let bar = progress_bar(backup.bytes_expected(), "received");
+    let bar = progress::of_bytes(backup.bytes_expected(), "received");
     let unreadable = |error: BackupError| match error.is_invalid_file() {
         true => Stop::Retry(format!("the export was interrupted: {error}")),
         false => Stop::Failed(unusable_copy(error)),

@@ -13,7 +13,7 @@ use tempfile::SpooledTempFile;
 use super::census::Census;
 use crate::backups::temporary::unusable_copy;
 use crate::exit::Failure;
-use crate::export::progress::progress_bar;
+use crate::io::progress;
 
 /// The rows of a larger collection go to a temporary file.
 const ROWS_IN_MEMORY_BYTES_MAX: usize = 4 << 20;
@@ -49,7 +49,7 @@ impl RecordFile {
     pub(super) fn new(target: Target, now_ms: u64) -> Result<Self, Failure> {
         let file = BufWriter::with_capacity(BUFFER_BYTES, tempfile::tempfile().map_err(unusable_copy)?);
         let records = Records::new(file, target, now_ms);
-        Ok(Self { records, open: None, counts: Counts::default(), bar: progress_bar() })
+        Ok(Self { records, open: None, counts: Counts::default(), bar: progress::without_total() })
     }
 
     /// Takes the next entry of a scan with elements. Those follow their key, and have revision 0.

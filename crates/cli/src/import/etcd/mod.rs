@@ -21,13 +21,13 @@ use serde_json::json;
 use self::copy::KeyCopy;
 use self::parts::Parts;
 use self::target::Target;
-use super::progress::progress_bar;
 use super::users;
 use crate::client::connect::ConnectArgs;
 use crate::client::etcd::access::Access;
 use crate::client::etcd::source::{self, Cursor, Leases, Snapshot, Source, Users};
 use crate::exit::{self, Failure};
 use crate::io::output::{self, counted};
+use crate::io::progress;
 
 /// The result of an import.
 struct Imported {
@@ -81,7 +81,7 @@ async fn copy_keys(
     unreadable: impl Fn(ConnectError) -> Failure,
 ) -> Result<KeyCopy, Failure> {
     let mut copy = KeyCopy::new().map_err(temporary_file_failed)?;
-    let bar = progress_bar(snapshot.keys, 0);
+    let bar = progress::of_keys(snapshot.keys);
     while let Some(page) = source.page(cursor).await.map_err(&unreadable)? {
         bar.inc(page.len() as u64);
         page.into_iter().try_for_each(|entry| copy.add(entry)).map_err(temporary_file_failed)?;
@@ -99,7 +99,7 @@ async fn write(
     let sizes = copy.sizes;
     let mut parts = Parts::new(copy.into_entries().map_err(temporary_file_failed)?, leases);
     let target = Target::begin(client, snapshot.revision, sizes).await?;
-    let bar = progress_bar(snapshot.keys, 0);
+    let bar = progress::of_keys(snapshot.keys);
     let mut written = 0;
     let unreadable = |error| temporary_file_failed(error).after_a_write();
     while let Some(part) = parts.next(Instant::now()).map_err(unreadable)? {

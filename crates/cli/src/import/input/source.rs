@@ -25,11 +25,11 @@ use crate::import::input_format::InputFormat;
 use crate::import::left_out::LeftOut;
 use crate::import::lines::Format;
 use crate::import::numbered_lines::temporary;
-use crate::import::progress::progress_bar;
 use crate::import::redis::connection::{self, ReadError};
 use crate::import::redis::redis_copy::{Databases, RedisCopy};
 use crate::import::redis::running_redis::{self, Remainder, Scope};
 use crate::io::packing::Unpacked;
+use crate::io::progress;
 
 /// How much of a file is read to detect its format.
 const HEAD_BYTES: usize = 64 << 10;
@@ -175,7 +175,7 @@ impl Source {
             Failure::Failed(format!("cannot read Redis at {}: {error}\nNothing was written.", info.addr()))
         };
         let redis = connection::connect(info.clone()).map_err(unreadable)?;
-        let (mut copy, bar) = (new_copy()?, progress_bar(0, 0));
+        let (mut copy, bar) = (new_copy()?, progress::of_keys(0));
         if copy.databases == Databases::First {
             copy.databases = Databases::Only(0);
         }

@@ -21,7 +21,7 @@ use crate::client::etcd::access::Access;
 use crate::client::etcd::source::{Cursor, Leases, Snapshot, Source};
 use crate::import::etcd::parts::{Part, Parts};
 use crate::import::etcd::target::{Target, with_retries};
-use crate::import::progress::progress_bar;
+use crate::io::progress;
 
 /// How many bytes of changes are collected before they are written.
 const CHANGES_BYTES: usize = 4 << 20;
@@ -79,7 +79,7 @@ impl<'a> Mirror<'a> {
     /// Compares all keys of both sides.
     pub(super) async fn compare_all(&mut self, differences: Differences) -> Result<(), Error> {
         self.unverified.clear();
-        let bar = progress_bar(self.keys, 0);
+        let bar = progress::of_keys(self.keys);
         let mut cursor = Cursor::new(self.revision());
         while let Some(start) = cursor.start.clone() {
             self.catch_up().await?;
