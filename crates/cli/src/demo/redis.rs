@@ -1,13 +1,12 @@
 //! A Redis client that increments a counter while the leader is killed.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
 use redis::RedisResult;
 use tokio::task::JoinHandle;
+use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::super::exit::Failure;
 
@@ -18,7 +17,7 @@ const PAUSE: Duration = Duration::from_millis(10);
 
 /// A running Redis client that increments a counter.
 pub(super) struct Counter {
-    stop: Arc<AtomicBool>,
+    stop: DropGuard,
     counting: JoinHandle<CounterResults>,
 }
 
@@ -32,32 +31,28 @@ struct CounterResults {
 
 impl Counter {
     pub(super) fn start(addresses: Vec<SocketAddr>) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let task_stop = Arc::clone(&stop);
-        Self { stop, counting: tokio::task::spawn_blocking(move || count(&addresses, &task_stop)) }
+        let stop = CancellationToken::new();
+        Self {
+            stop: stop.clone().drop_guard(),
+            counting: tokio::task::spawn_blocking(move || count(&addresses, &stop)),
+        }
     }
 
     /// Stops the client, and returns the result as text.
-    pub(super) async fn finish(mut self) -> Result<String, Failure> {
-        self.stop.store(true, Ordering::Relaxed);
-        let results = (&mut self.counting).await;
+    pub(super) async fn finish(self) -> Result<String, Failure> {
+        drop(self.stop);
+        let results = self.counting.await;
         let results =
             results.map_err(|error| Failure::Failed(format!("the Redis client failed: {error}")))?;
         results.check().map_err(Failure::Failed)
     }
 }
 
-impl Drop for Counter {
-    fn drop(&mut self) {
-        self.stop.store(true, Ordering::Relaxed);
-    }
-}
-
 /// Sends each command to the next server, on a new connection, as `redis-cli` does.
-fn count(addresses: &[SocketAddr], stop: &AtomicBool) -> CounterResults {
+fn count(addresses: &[SocketAddr], stop: &CancellationToken) -> CounterResults {
     let mut results = CounterResults::default();
     for address in addresses.iter().cycle() {
-        if stop.load(Ordering::Relaxed) {
+        if stop.is_cancelled() {
             break;
         }
         match increment(*address) {

@@ -14,8 +14,6 @@ use serde_json::{Map, Value, json};
 use super::tuple_keys::{self, tuple_key, tuple_of};
 use crate::exit::Failure;
 
-const DIGITS: &[u8; 16] = b"0123456789abcdef";
-
 /// The encoding of keys and values on the command line and in the output. By default, they are not encoded.
 #[derive(Args, Clone, Copy, Debug, Default)]
 pub(crate) struct Encoding {
@@ -168,10 +166,7 @@ impl Encoding {
                 rest = characters.as_str();
             }
             shown.push_str(rest);
-            for byte in chunk.invalid() {
-                shown.push_str("\\x");
-                shown.extend([byte >> 4, byte & 15].map(|digit| char::from(DIGITS[usize::from(digit)])));
-            }
+            shown.extend(chunk.invalid().escape_ascii().map(char::from));
         }
         shown
     }

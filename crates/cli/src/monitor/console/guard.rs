@@ -4,6 +4,7 @@
 //! the random token from the address that the command printed. The token is in the fragment of the address (after `#`):
 //! browsers do not send it to servers, and pages of other origins cannot read it.
 
+use aws_lc_rs::constant_time;
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, StatusCode, header};
 use raftmap_node::front::is_of_this_machine;
@@ -51,10 +52,9 @@ pub(super) fn check_call(request: &Parts, token: &str) -> Result<(), Refusal> {
     }
     let given =
         single_header(headers, &header::AUTHORIZATION).and_then(|value| value.strip_prefix("Bearer "));
-    match given.is_some_and(|given| are_equal(given.as_bytes(), token.as_bytes())) {
-        true => Ok(()),
-        false => Err(NO_TOKEN),
-    }
+    let is_valid =
+        |given: &str| constant_time::verify_slices_are_equal(given.as_bytes(), token.as_bytes()).is_ok();
+    if given.is_some_and(is_valid) { Ok(()) } else { Err(NO_TOKEN) }
 }
 
 /// The value of a header that occurs exactly once.
@@ -62,11 +62,6 @@ fn single_header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Option<&'a st
     let mut values = headers.get_all(name).iter();
     let only = values.next().filter(|_| values.next().is_none())?;
     only.to_str().ok()
-}
-
-/// Compares in constant time.
-fn are_equal(given: &[u8], token: &[u8]) -> bool {
-    given.len() == token.len() && given.iter().zip(token).fold(0, |differ, (a, b)| differ | (a ^ b)) == 0
 }
 
 #[cfg(test)]
