@@ -3,7 +3,7 @@
 use std::io;
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
-use std::process::{ExitCode, ExitStatus};
+use std::process::ExitStatus;
 
 use raftmap_client::{AccessRefusal, Cause, Code, Error, SetupError, SetupFailure};
 use raftmap_local_cluster::LocalClusterError;
@@ -120,11 +120,6 @@ impl Failure {
     }
 
     /// Prints the message and returns the exit code.
-    pub(crate) fn report(&self) -> ExitCode {
-        ExitCode::from(self.print())
-    }
-
-    /// Like [`Self::report`], but returns the code as a number, for a caller that continues.
     pub(crate) fn print(&self) -> u8 {
         if matches!(self, Self::ServerStopped { .. }) {
             exit_server(&self.to_string());

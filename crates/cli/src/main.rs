@@ -128,7 +128,7 @@ fn main() -> ExitCode {
     }
     match arguments().and_then(|arguments| run(arguments.command)) {
         Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => failure.report(),
+        Err(failure) => ExitCode::from(failure.print()),
     }
 }
 
@@ -152,17 +152,9 @@ fn arguments() -> Result<Arguments, Failure> {
     let given: Vec<OsString> = program.into_iter().chain(arguments::options_last(&command, given)).collect();
     given.get(1).map_or(Ok(()), |name| arguments::check_name(name))?;
     if let Some(file) = server::settings::file_of(&command, &given) {
-        let mut read = Ok(());
-        command = command.mut_subcommand("serve", |serve| {
-            server::settings::with_file(serve.clone(), &file).map_or_else(
-                |failure| {
-                    read = Err(failure);
-                    serve
-                },
-                |(serve, _)| serve,
-            )
-        });
-        read?;
+        let serve = command.find_subcommand("serve").expect("the program has this command");
+        let (serve, _) = server::settings::with_file(serve.clone(), &file)?;
+        command = command.mut_subcommand("serve", |_| serve);
     }
     let mut command = client::connect::without_overridden_variables(command, &given);
     let parsed = command.try_get_matches_from_mut(given).and_then(|matches| {

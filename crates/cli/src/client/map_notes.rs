@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// A note names at most so many maps.
 const NAMED_MAX: usize = 10;
 
-/// The maps with keys that the user may read; `None` if the cluster does not say so in time, or is too old to have maps.
+/// The maps with keys that the user may read; `None` if the cluster does not say so in time.
 pub(crate) async fn maps_with_keys(client: &Client) -> Option<Vec<String>> {
     tokio::time::timeout(TIMEOUT, client.maps()).await.ok()?.ok()
 }

@@ -3,18 +3,21 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
 use raftmap_client::Client;
-use raftmap_local_cluster::{CLIENT, LocalCluster, LocalPlan, Network, OPERATOR};
+use raftmap_local_cluster::{CLIENT, LocalCluster, LocalClusterError, LocalPlan, Network, OPERATOR};
 use raftmap_node::survey::Watch;
 use raftmap_raft::NodeId;
+use ratatui::Frame;
 use ratatui::crossterm::event::KeyCode;
 use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
 use super::super::exit::Failure;
-use super::load::{Load, TIMEOUT};
+use super::input::Line;
+use super::load::{Load, Results, TIMEOUT};
 use super::ports::Ports;
 use crate::io::output;
 use crate::monitor::live::format::grouped;
@@ -70,6 +73,8 @@ A majority must run and be connected: three servers tolerate one
 failure. If two fail, writes wait until one is back, and no
 acknowledged write is lost.";
 
+type Fault = fn(&mut LocalCluster, NodeId) -> Result<(), LocalClusterError>;
+
 /// The result of a background job.
 enum JobResult {
     /// The data directory of a new server was created.
@@ -103,17 +108,7 @@ struct Live {
     usual_gap: Duration,
 }
 
-enum Next {
-    Continue,
-    Quit,
-}
-
-pub(super) async fn run(
-    writers: u16,
-    rate: u32,
-    plan: LocalPlan,
-    lines: Vec<super::input::Line>,
-) -> Result<(), Failure> {
+pub(super) async fn run(writers: u16, rate: u32, plan: LocalPlan, lines: Vec<Line>) -> Result<(), Failure> {
     let mut live = Live::start(writers, rate, plan, lines).await?;
     for line in live.usage_hints() {
         output::line(&line)?;
@@ -123,12 +118,7 @@ pub(super) async fn run(
 }
 
 impl Live {
-    async fn start(
-        writers: u16,
-        rate: u32,
-        mut plan: LocalPlan,
-        lines: Vec<super::input::Line>,
-    ) -> Result<Self, Failure> {
+    async fn start(writers: u16, rate: u32, mut plan: LocalPlan, lines: Vec<Line>) -> Result<Self, Failure> {
         output::line("starting three servers ...")?;
         let network = Network::between(&mut plan)
             .map_err(|error| Failure::Failed(format!("cannot find free ports: {error}")))?;
@@ -173,11 +163,11 @@ impl Live {
                     None => return Ok(()),
                     Some(Input::Interrupt) => return Err(Failure::Interrupted),
                     Some(Input::Resized) => {}
-                    Some(Input::Key(key)) => if let Next::Quit = self.handle_key(key) { return Ok(()) },
+                    Some(Input::Key(key)) => if self.handle_key(key).is_break() { return Ok(()) },
                 },
             }
             self.update();
-            terminal.show(|frame| self.screen(Instant::now(), |screen| screen.draw(frame)))?;
+            terminal.show(|frame| self.draw(frame))?;
         }
     }
 
@@ -189,7 +179,7 @@ impl Live {
             self.load.results().finish_second();
             self.next_second = now + Duration::from_secs(1);
         }
-        let (last_ack, gap) = self.load.results().gap();
+        let Results { last_ack, gap, .. } = *self.load.results();
         let is_writing = last_ack.is_some_and(|at| now.saturating_duration_since(at) < self.usual_gap);
         if self.disrupted_at.is_some_and(|at| now >= at + RECOVERED_AFTER && is_writing) {
             self.disrupted_at = None;
@@ -208,7 +198,7 @@ impl Live {
         }
     }
 
-    fn screen<T>(&self, now: Instant, draw: impl FnOnce(Screen<'_>) -> T) -> T {
+    fn draw(&self, frame: &mut Frame) {
         let results = self.load.results();
         let write_counts = WriteCounts {
             acked: results.acked() as u64,
@@ -235,10 +225,10 @@ impl Live {
                 hint: SCROLL,
             },
         });
-        draw(Screen {
+        let screen = Screen {
             summary: None,
             title: "raftmap demo",
-            age: self.history.age(now),
+            age: self.history.age(Instant::now()),
             history: &self.history,
             selected: Some(self.selected),
             last_action: &self.last_action,
@@ -246,7 +236,8 @@ impl Live {
             latency: Some(latency),
             keys: &KEYS,
             overlay,
-        })
+        };
+        screen.draw(frame);
     }
 
     /// The commands to use the cluster from another terminal.
@@ -271,10 +262,10 @@ impl Live {
         isolated.map(|(id, _)| NodeId(*id)).collect()
     }
 
-    fn handle_key(&mut self, key: KeyCode) -> Next {
+    fn handle_key(&mut self, key: KeyCode) -> ControlFlow<()> {
         if self.open_overlay.is_some() {
             self.handle_overlay_key(key);
-            return Next::Continue;
+            return ControlFlow::Continue(());
         }
         let (now, id) = (Instant::now(), NodeId(self.selected));
         let is_joining = self.last_action.get(&id.0) == Some(&JOINING);
@@ -282,7 +273,7 @@ impl Live {
             KeyCode::Char('k' | 'p' | 'd' | 'x' | 'r') if is_joining => {
                 self.history.note(now, Kind::Bad, format!("server {id} is still being created"));
             }
-            KeyCode::Char('q') => return Next::Quit,
+            KeyCode::Char('q') => return ControlFlow::Break(()),
             KeyCode::Char('?' | 'h') | KeyCode::F(1) => {
                 // Start at the top.
                 self.open_overlay = Some(OpenOverlay::Help { scrolled_up: Cell::new(usize::MAX) });
@@ -304,27 +295,18 @@ impl Live {
                     self.selected = chosen.0;
                 }
             }
-            KeyCode::Char('k') => {
-                let killed = self.cluster.kill(id).map_err(|error| error.to_string());
-                self.disrupt(now, id, "killed", killed);
-            }
-            KeyCode::Char('p') => {
-                let paused = self.cluster.pause(id).map_err(|error| error.to_string());
-                self.disrupt(now, id, "paused", paused);
-            }
-            KeyCode::Char('d') => {
-                let stalled = self.cluster.stall_disk(id).map_err(|error| error.to_string());
-                self.disrupt(now, id, "stalled (disk)", stalled);
-            }
+            KeyCode::Char('k') => self.disrupt(now, id, "killed", LocalCluster::kill),
+            KeyCode::Char('p') => self.disrupt(now, id, "paused", LocalCluster::pause),
+            KeyCode::Char('d') => self.disrupt(now, id, "stalled (disk)", LocalCluster::stall_disk),
             KeyCode::Char('x') => {
                 self.network.isolate(id);
-                self.disrupt(now, id, ISOLATED, Ok(()));
+                self.disrupt(now, id, ISOLATED, |_, _| Ok(()));
             }
             KeyCode::Char('r') => self.revive(now, id),
             KeyCode::Char('a') => self.add(now),
             _ => {}
         }
-        Next::Continue
+        ControlFlow::Continue(())
     }
 
     fn handle_overlay_key(&mut self, key: KeyCode) {
@@ -351,17 +333,17 @@ impl Live {
         self.selected = ids.get(next).map_or(self.selected, |id| id.0);
     }
 
-    /// Records that a server was disrupted, or why that failed.
-    fn disrupt(&mut self, now: Instant, id: NodeId, action: &'static str, result: Result<(), String>) {
-        match result {
+    /// Disrupts a server, and records that or why it failed.
+    fn disrupt(&mut self, now: Instant, id: NodeId, action: &'static str, cause: Fault) {
+        match cause(&mut self.cluster, id) {
             Ok(()) => {
                 let leads = if self.history.view().leader == Some(id) { ", the leader," } else { "" };
                 self.history.note(now, Kind::Done, format!("server {id}{leads} is {action}"));
                 self.last_action.insert(id.0, action);
-                self.load.reset_gap();
+                self.load.results().gap = Duration::ZERO;
                 self.disrupted_at = Some(now);
             }
-            Err(error) => self.history.note(now, Kind::Bad, error),
+            Err(error) => self.history.note(now, Kind::Bad, error.to_string()),
         }
     }
 
@@ -413,13 +395,8 @@ impl Live {
         match job_result {
             JobResult::Prepared(id, Ok(())) => {
                 self.last_action.remove(&id.0);
-                if let Err(error) = self
-                    .cluster
-                    .spawn(id, |_| {})
-                    .map_err(|error| error.to_string())
-                    .and_then(|()| self.add_member(id))
-                {
-                    self.history.note(now, Kind::Bad, error);
+                if let Err(error) = self.cluster.spawn(id, |_| {}).and_then(|()| self.add_member(id)) {
+                    self.history.note(now, Kind::Bad, error.to_string());
                 }
             }
             JobResult::Added(id, Ok(())) => {
@@ -443,11 +420,10 @@ impl Live {
     }
 
     /// Adds a server to the cluster.
-    fn add_member(&mut self, id: NodeId) -> Result<(), String> {
-        let (address, tls) = (self.cluster.addresses(id), self.cluster.tls(OPERATOR));
-        let (address, tls) =
-            (address.map_err(|error| error.to_string())?, tls.map_err(|error| error.to_string())?);
-        let operator = Client::builder(self.cluster.endpoints(), tls).timeout(TIMEOUT);
+    fn add_member(&mut self, id: NodeId) -> Result<(), LocalClusterError> {
+        let address = self.cluster.addresses(id)?;
+        let operator =
+            Client::builder(self.cluster.endpoints(), self.cluster.tls(OPERATOR)?).timeout(TIMEOUT);
         // `block_on` on a thread of its own, because this future is not `Send`.
         let runtime = tokio::runtime::Handle::current();
         self.jobs.spawn_blocking(move || {
@@ -474,13 +450,13 @@ impl Live {
         }
         let results = self.load.finish().await;
         self.cluster.stop_all().await?;
-        if let Some(reason) = results.last_error() {
+        if let Some(reason) = &results.last_error {
             output::line(&format!(
                 "{} writes were not acknowledged; the last error: {reason}",
                 grouped(results.failed)
             ))?;
         }
-        if let Some(reason) = results.read_back_error() {
+        if let Some(reason) = &results.read_back_error {
             output::line(&format!("cannot read back all writes: {reason}"))?;
         }
         output::line(&results.summary())?;

@@ -49,12 +49,12 @@ pub(super) struct Results {
     lost: BTreeSet<u64>,
     pub(super) failed: u64,
     /// Why the final read-back failed, if it did.
-    read_back_error: Option<String>,
-    last_error: Option<String>,
-    last_ack: Option<Instant>,
+    pub(super) read_back_error: Option<String>,
+    pub(super) last_error: Option<String>,
+    pub(super) last_ack: Option<Instant>,
     pub(super) longest_gap: Duration,
-    /// The longest gap since [`Load::reset_gap`].
-    gap: Duration,
+    /// The longest gap since the demo last reset it.
+    pub(super) gap: Duration,
     /// The latencies of the current second, in microseconds.
     latency: Histogram<u64>,
     pub(super) p50_us: u64,
@@ -88,12 +88,6 @@ impl Load {
     /// The results so far.
     pub(super) fn results(&self) -> MutexGuard<'_, Results> {
         self.shared.results()
-    }
-
-    /// Starts a new measurement of the longest gap.
-    pub(super) fn reset_gap(&self) {
-        let mut results = self.results();
-        results.gap = Duration::ZERO;
     }
 
     /// Stops writing, waits for the writes in flight, and reads back all acknowledged writes from the beginning.
@@ -249,20 +243,6 @@ impl Results {
         self.lost.len()
     }
 
-    /// The time of the latest acknowledgement, and the longest gap since [`Load::reset_gap`].
-    pub(super) fn gap(&self) -> (Option<Instant>, Duration) {
-        (self.last_ack, self.gap)
-    }
-
-    pub(super) fn last_error(&self) -> Option<&str> {
-        self.last_error.as_deref()
-    }
-
-    /// Why the final read-back failed, if it did.
-    pub(super) fn read_back_error(&self) -> Option<&str> {
-        self.read_back_error.as_deref()
-    }
-
     /// Whether every acknowledged write was read back correctly.
     pub(super) fn is_complete(&self) -> bool {
         self.verified() == self.acked.len()
@@ -294,15 +274,12 @@ mod tests {
             results.record_ack(number, began + Duration::from_millis(ms), Duration::from_millis(2));
         }
         assert_eq!(
-            (results.longest_gap, results.gap().1),
+            (results.longest_gap, results.gap),
             (Duration::from_millis(40), Duration::from_millis(40))
         );
         results.gap = Duration::ZERO;
         results.record_ack(3, began + Duration::from_millis(50), Duration::from_millis(2));
-        assert_eq!(
-            (results.longest_gap, results.gap().1),
-            (Duration::from_millis(40), Duration::from_millis(5))
-        );
+        assert_eq!((results.longest_gap, results.gap), (Duration::from_millis(40), Duration::from_millis(5)));
         results.finish_second();
         assert!((1_900..2_100).contains(&results.p50_us), "{}", results.p50_us);
         results.read = 4;

@@ -329,8 +329,8 @@ fn print_summary(tally: &Tally, as_json: bool) -> Result<(), Failure> {
     if as_json {
         output::json(&tally.json())?;
     } else {
-        if tally.wrong() > 0 {
-            output::line(&format!("{} lines have a wrong value", tally.wrong()))?;
+        if tally.wrong > 0 {
+            output::line(&format!("{} lines have a wrong value", tally.wrong))?;
         }
         if let Some(reason) = tally.failed.first() {
             let count = tally.failed.len();

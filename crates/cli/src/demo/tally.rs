@@ -14,7 +14,8 @@ pub(super) struct Tally {
     pub(super) failed: Vec<String>,
     verified: usize,
     lost: usize,
-    wrong: usize,
+    /// How many lines were read back with a wrong value.
+    pub(super) wrong: usize,
 }
 
 impl Tally {
@@ -46,11 +47,6 @@ impl Tally {
     /// Whether every line was acknowledged and read back correctly.
     pub(super) fn is_complete(&self) -> bool {
         self.verified == self.acked.len()
-    }
-
-    /// How many lines were read back with a wrong value.
-    pub(super) fn wrong(&self) -> usize {
-        self.wrong
     }
 
     /// The longest time between two acknowledgements.
@@ -115,7 +111,7 @@ mod tests {
         tally.check(2, &VALUE, Some(&Bytes::from_static(b"x")));
         tally.check(3, &VALUE, None);
         assert_eq!(tally.summary(), "acked 3 · verified 1 · lost 1 · longest gap 35 ms");
-        assert_eq!(tally.wrong(), 1);
+        assert_eq!(tally.wrong, 1);
         assert!(!tally.is_complete());
     }
 

@@ -10,7 +10,6 @@ use raftmap_node::survey::{Away, ClusterView, MemberView, Survey};
 use raftmap_proto::v1::SummaryResponse;
 use raftmap_proto::v1::member::Role;
 use raftmap_raft::NodeId;
-use raftmap_state::LEVEL_FIRST;
 use serde::Serialize;
 
 use super::summary::{Summary, backup_note};
@@ -224,7 +223,7 @@ impl Row {
             reached_by_leader: member.by_leader.as_ref().map(|status| status.reachable),
             damaged: member.damaged(),
             version: own.map(|status| status.version.clone()),
-            feature_level_understood: own.map(supported_level),
+            feature_level_understood: own.map(|status| status.feature_level_understood),
             uptime_ms: own.map(|status| status.uptime_ms),
             certificate_left_ms: own.map(|status| status.certificate_left_ms).filter(|left| *left > 0),
             disk_free_bytes: measured.map(|status| status.disk_free_bytes),
@@ -257,11 +256,6 @@ impl Row {
     }
 }
 
-/// The highest feature level that a server's version supports. Versions that report none support the first one.
-fn supported_level(status: &MemberStatus) -> u32 {
-    status.feature_level_understood.max(u32::from(LEVEL_FIRST))
-}
-
 pub(crate) fn notes(member: &MemberView, view: &ClusterView) -> Vec<String> {
     let mut notes = Vec::new();
     if member.damaged() {
@@ -292,8 +286,8 @@ pub(crate) fn notes(member: &MemberView, view: &ClusterView) -> Vec<String> {
     }
     notes.extend(reported_problem(member, view));
     notes.extend(member.own.iter().flat_map(replication_notes));
-    let newest = own_statuses(view).map(supported_level).max();
-    if member.own.as_ref().map(supported_level) < newest && member.own.is_some() {
+    let newest = own_statuses(view).map(|status| status.feature_level_understood).max();
+    if member.own.as_ref().is_some_and(|status| Some(status.feature_level_understood) < newest) {
         notes.push(
             "runs an older version: the feature level rises when all servers run the new one".to_owned(),
         );

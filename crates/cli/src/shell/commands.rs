@@ -4,7 +4,6 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
-use raftmap_client::Client;
 use tokio::runtime::Runtime;
 
 use crate::arguments::{check_name, error_text, options_last, with_negative_numbers};
@@ -58,8 +57,8 @@ pub(super) enum Next {
 
 /// Runs lines over one connection.
 pub(super) struct Commands {
-    connection: Connection,
-    runtime: Runtime,
+    pub(super) connection: Connection,
+    pub(super) runtime: Runtime,
 }
 
 impl Commands {
@@ -68,18 +67,6 @@ impl Commands {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start: {error}")))?;
         Ok(Self { connection: Connection::for_shell(options), runtime })
-    }
-
-    pub(super) fn options(&self) -> &ConnectArgs {
-        self.connection.options()
-    }
-
-    pub(super) fn runtime(&self) -> &Runtime {
-        &self.runtime
-    }
-
-    pub(super) async fn client(&self) -> Result<&Client, Failure> {
-        self.connection.client().await
     }
 
     /// The definition of all shell commands.
@@ -113,7 +100,7 @@ impl Commands {
         request: R,
         interrupted: impl Future<Output = ()>,
     ) -> Result<Next, Failure> {
-        let result = self.options().with_explanation(request.send(&self.connection));
+        let result = self.connection.options().with_explanation(request.send(&self.connection));
         tokio::select! {
             biased;
             () = interrupted => Err(interrupted_request::<R>()),

@@ -43,7 +43,7 @@ impl<'a> Completion<'a> {
     /// Keys that start with `prefix` and can be typed. They are read from any server and may be outdated.
     fn keys(&self, prefix: &str) -> Vec<String> {
         let fetch = async {
-            let scan = self.commands.client().await.ok()?.scan().prefix(prefix.to_owned());
+            let scan = self.commands.connection.client().await.ok()?.scan().prefix(prefix.to_owned());
             let scan = scan.keys_only().stale().limit(KEYS_MAX).timeout(KEYS_TIMEOUT);
             let (mut pages, mut keys) = (scan.await.ok()?, Vec::new());
             while let Some(page) = pages.next_page().await.ok()? {
@@ -54,7 +54,7 @@ impl<'a> Completion<'a> {
             Some(keys)
         };
         let with_timeout = async { tokio::time::timeout(KEYS_TIMEOUT, fetch).await };
-        self.commands.runtime().block_on(with_timeout).ok().flatten().unwrap_or_default()
+        self.commands.runtime.block_on(with_timeout).ok().flatten().unwrap_or_default()
     }
 }
 

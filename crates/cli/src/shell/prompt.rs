@@ -32,10 +32,10 @@ const HISTORY_LINES_MAX: usize = 1000;
 
 /// Reads and runs lines until the end of the input.
 pub(super) fn run(commands: &Commands, no_history: bool) -> Result<(), Failure> {
-    let cluster = cluster_name(commands.options())?;
-    commands.runtime().block_on(commands.options().with_explanation(greet(commands, &cluster)))?;
+    let cluster = cluster_name(commands.connection.options())?;
+    commands.runtime.block_on(commands.connection.options().with_explanation(greet(commands, &cluster)))?;
     let mut interrupts = {
-        let _runtime = commands.runtime().enter();
+        let _runtime = commands.runtime.enter();
         catch(SignalKind::interrupt())?
     };
     exit_on_signals(commands)?;
@@ -110,22 +110,19 @@ fn cluster_name(options: &ConnectArgs) -> Result<String, Failure> {
 }
 
 async fn greet(commands: &Commands, cluster: &str) -> Result<(), Failure> {
-    let members = commands.client().await?.cluster_members().await.map_err(Failure::of_read)?;
+    let members = commands.connection.client().await?.cluster_members().await.map_err(Failure::of_read)?;
     let leader = members.members.iter().find(|member| member.is_leader);
     let leads = leader.map_or_else(|| "no leader".to_owned(), |leader| format!("server {} leads", leader.id));
-    let servers = match members.members.len() {
-        1 => "1 server".to_owned(),
-        count => format!("{count} servers"),
-    };
+    let servers = output::counted(members.members.len() as u64, "server");
     output::line(&format!("{cluster}: {servers}, {leads}. Type help for the commands, Ctrl-D to exit."))
 }
 
 /// Restores the terminal if a signal ends the shell while a line is being typed.
 fn exit_on_signals(commands: &Commands) -> Result<(), Failure> {
     let before = tcgetattr(stdin()).map_err(|error| terminal_closed(&ReadlineError::Io(error.into())))?;
-    let _runtime = commands.runtime().enter();
+    let _runtime = commands.runtime.enter();
     let mut signals = Interrupts::of(&[SignalKind::terminate(), SignalKind::hangup()])?;
-    commands.runtime().spawn(async move {
+    commands.runtime.spawn(async move {
         signals.next().await;
         // Fails only if the terminal is gone, which then needs no restoring.
         let _failed = tcsetattr(stdin(), OptionalActions::Now, &before);

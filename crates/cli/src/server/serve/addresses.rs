@@ -5,12 +5,7 @@ use std::net::SocketAddr;
 use raftmap_node::startup::available;
 use tokio::net::TcpListener;
 
-use crate::exit::{Failure, port_hint};
-
-/// Binds the client port.
-pub(super) async fn bind_for_clients(address: SocketAddr) -> Result<TcpListener, Failure> {
-    bind(address, port_hint("--client-listen")).await
-}
+use crate::exit::Failure;
 
 /// Binds the port for metrics, Redis or etcd clients, if `option` has set one. It is not an advertised address, so users
 /// may choose another one.
@@ -22,7 +17,7 @@ pub(super) async fn bind_if_set(
     bind(available(address), format!("choose another address with {option}")).await.map(Some)
 }
 
-async fn bind(address: SocketAddr, hint: String) -> Result<TcpListener, Failure> {
+pub(super) async fn bind(address: SocketAddr, hint: String) -> Result<TcpListener, Failure> {
     let listener = TcpListener::bind(address).await;
     listener.map_err(|error| Failure::Failed(format!("cannot listen on {address}: {error}; {hint}")))
 }

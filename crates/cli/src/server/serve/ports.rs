@@ -16,11 +16,11 @@ use raftmap_node::startup::read_identity;
 use raftmap_redis::{RedisPassword, RedisPort, RedisPortOptions};
 use tokio::net::TcpListener;
 
-use super::addresses::{bind_for_clients, bind_if_set};
+use super::addresses::{bind, bind_if_set};
 use super::ready_file::Addresses;
 use super::server::{Exit, Kind};
 use super::{Serve, security};
-use crate::exit::Failure;
+use crate::exit::{Failure, port_hint};
 
 pub(super) struct Listeners {
     client: TcpListener,
@@ -81,7 +81,7 @@ impl Kind for Serve {
             Some(_) => raftmap_etcd::init_metrics().map_err(Failure::Failed)?,
             None => metrics::init().map_err(|error| Failure::Failed(error.to_string()))?,
         };
-        let client = bind_for_clients(client_listen).await?;
+        let client = bind(client_listen, port_hint("--client-listen")).await?;
         let metrics = bind_if_set(self.metrics_listen, "--metrics-listen").await?;
         let redis = bind_if_set(self.redis_listen, "--redis-listen").await?;
         let sentinel = bind_if_set(self.redis_sentinel_listen, "--redis-sentinel-listen").await?;
@@ -156,18 +156,7 @@ impl Kind for Serve {
 
 impl Serve {
     fn open_ports(&self, listeners: Listeners, node: &Node, config: ClientPortConfig) -> io::Result<Ports> {
-        let Listeners {
-            client,
-            metrics,
-            redis,
-            sentinel,
-            redis_password,
-            etcd,
-            security,
-            admission,
-            recorder,
-            ..
-        } = listeners;
+        let Listeners { security, admission, .. } = listeners;
         let protocol_config = self.settings.protocol_port_config(config.clone());
         let open_redis = |listener: TcpListener, mut options: RedisPortOptions| {
             let (security, admission) = match self.redis_access.redis_plaintext {
@@ -175,7 +164,7 @@ impl Serve {
                 false => security::for_protocol(&listener, &security, &admission)?,
             };
             (options.password, options.cluster_enabled) =
-                (redis_password.clone(), self.redis_cluster_enabled);
+                (listeners.redis_password.clone(), self.redis_cluster_enabled);
             let acceptor = ConnectionAcceptor::new(
                 security,
                 admission,
@@ -183,25 +172,25 @@ impl Serve {
             );
             RedisPort::open_with(listener, acceptor, node, options)
         };
-        let redis = redis.map(|listener| open_redis(listener, self.redis_limits.options()));
+        let redis = listeners.redis.map(|listener| open_redis(listener, self.redis_limits.options()));
         let redis = redis.transpose()?;
-        let sentinel = sentinel.zip(redis.as_ref()).map(|(listener, redis)| {
+        let sentinel = listeners.sentinel.zip(redis.as_ref()).map(|(listener, redis)| {
             let mut options = RedisPortOptions::default();
             options.sentinel_for = Some(redis.address().port());
             open_redis(listener, options)
         });
-        let etcd = etcd.map(|listener| {
+        let etcd = listeners.etcd.map(|listener| {
             let (security, admission) = security::for_protocol(&listener, &security, &admission)?;
             EtcdPort::open(listener, security, admission, protocol_config, node)
         });
         let (sentinel, etcd) = (sentinel.transpose()?, etcd.transpose()?);
         let config =
             ClientPortConfig { host_names: self.startup().client_addresses(node.identity()), ..config };
-        let client = ClientPort::open_api(client, security, admission, config, node.own_api())?;
-        let observation = match metrics {
-            Some(listener) => Some(Observation::open_with(listener, recorder, probes(node))?),
+        let client = ClientPort::open_api(listeners.client, security, admission, config, node.own_api())?;
+        let observation = match listeners.metrics {
+            Some(listener) => Some(Observation::open_with(listener, listeners.recorder, probes(node))?),
             None => {
-                tokio::spawn(upkeep(recorder));
+                tokio::spawn(upkeep(listeners.recorder));
                 None
             }
         };
