@@ -25,7 +25,7 @@ pub struct Agreement {
 impl LocalCluster {
     /// A server's own status, if it responds.
     pub async fn status(&self, id: NodeId) -> Option<MemberStatus> {
-        let member = &self.plan.members[self.index_of(id).ok()?];
+        let member = self.member(id).ok()?;
         let builder = Client::builder([member.client_listen.to_string()], self.tls(CLIENT).ok()?);
         let client = builder.discover(false).timeout(STATUS_TIMEOUT).connect().await.ok()?;
         let status = client.status().await.ok()?;

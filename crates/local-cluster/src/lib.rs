@@ -32,7 +32,7 @@ mod plan;
 mod process;
 mod sizes;
 
-use std::ffi::{OsStr, OsString};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
@@ -46,7 +46,7 @@ use tokio::time::{Instant, sleep};
 
 use self::error::EVENT_TIMEOUT;
 use self::plan::server_folder;
-use self::process::{ServerProcess, serve_command};
+use self::process::{ServerProcess, without_settings};
 use raftmap_node::survey;
 
 pub use self::agreement::Agreement;
@@ -76,8 +76,8 @@ async fn pause_after_survey(began: Instant) {
 #[derive(Debug)]
 pub struct LocalCluster {
     plan: LocalPlan,
-    /// The process of each member, in the plan's order.
-    processes: Vec<Option<ServerProcess>>,
+    /// The process of each member that was started.
+    processes: BTreeMap<NodeId, ServerProcess>,
     /// The highest ID assigned so far.
     last_id: NodeId,
 }
@@ -85,9 +85,8 @@ pub struct LocalCluster {
 impl LocalCluster {
     /// No server is running yet.
     fn new(plan: LocalPlan) -> Self {
-        let processes = plan.members.iter().map(|_| None).collect();
         let last_id = plan.members.iter().map(|member| member.id).max().unwrap_or_default();
-        Self { plan, processes, last_id }
+        Self { plan, processes: BTreeMap::new(), last_id }
     }
 
     /// The plan from which the cluster was created.
@@ -151,7 +150,7 @@ impl LocalCluster {
     /// # Errors
     /// Fails if it does not respond.
     pub async fn client_of(&self, id: NodeId) -> Result<Client, LocalClusterError> {
-        let address = self.plan.members[self.index_of(id)?].client_listen.to_string();
+        let address = self.member(id)?.client_listen.to_string();
         Ok(Client::builder([address], self.tls(CLIENT)?).discover(false).connect().await?)
     }
 
@@ -185,7 +184,7 @@ impl LocalCluster {
     /// # Errors
     /// Fails if it is running, or if the program does not exist.
     pub fn spawn(&mut self, id: NodeId, change: impl FnOnce(&mut Command)) -> Result<(), LocalClusterError> {
-        let index = self.index_of(id)?;
+        let mut command = self.serve_command(id)?;
         if self.is_running(id) {
             return Err(LocalClusterError::Running(id));
         }
@@ -196,9 +195,8 @@ impl LocalCluster {
             }
             _ => {}
         }
-        let mut command = self.serve_command(id)?;
         change(&mut command);
-        self.processes[index] = Some(ServerProcess::spawn(id, command, &self.log_path(id))?);
+        self.processes.insert(id, ServerProcess::spawn(id, command, &self.log_path(id))?);
         Ok(())
     }
 
@@ -217,7 +215,7 @@ impl LocalCluster {
     /// Fails if it is not running, or has not exited after a minute.
     pub async fn wait_exit(&mut self, id: NodeId) -> Result<ExitStatus, LocalClusterError> {
         let status = self.process(id)?.wait_exit().await?;
-        self.forget(id)?;
+        self.processes.remove(&id);
         Ok(status)
     }
 
@@ -258,7 +256,8 @@ impl LocalCluster {
     /// Fails if it is not running.
     pub fn kill(&mut self, id: NodeId) -> Result<(), LocalClusterError> {
         self.process(id)?.kill()?;
-        self.forget(id)
+        self.processes.remove(&id);
+        Ok(())
     }
 
     /// Kills all servers at once.
@@ -266,12 +265,10 @@ impl LocalCluster {
     /// # Errors
     /// Fails if the operating system refuses.
     pub fn kill_all(&mut self) -> Result<(), LocalClusterError> {
-        for process in self.processes.iter().flatten() {
+        for process in self.processes.values() {
             process.signal(Signal::KILL)?;
         }
-        for process in &mut self.processes {
-            *process = None;
-        }
+        self.processes.clear();
         Ok(())
     }
 
@@ -322,8 +319,8 @@ impl LocalCluster {
     pub async fn leader(&self) -> Result<NodeId, LocalClusterError> {
         let deadline = Instant::now() + EVENT_TIMEOUT;
         let tls = self.tls(CLIENT)?;
-        let started = self.plan.members.iter().zip(&self.processes).filter(|(_, process)| process.is_some());
-        let endpoints: Vec<String> = started.map(|(member, _)| member.client_listen.to_string()).collect();
+        let started = self.plan.members.iter().filter(|member| self.processes.contains_key(&member.id));
+        let endpoints: Vec<String> = started.map(|member| member.client_listen.to_string()).collect();
         while Instant::now() < deadline {
             let began = Instant::now();
             let view = survey::ask(&endpoints, &tls.clone().into(), SURVEY_TIMEOUT).await;
@@ -336,19 +333,15 @@ impl LocalCluster {
     }
 
     fn serve_command(&self, id: NodeId) -> Result<Command, LocalClusterError> {
-        let member = &self.plan.members[self.index_of(id)?];
-        let listen = [member.peer_listen, member.client_listen, member.metrics_listen]
-            .map(|address| OsString::from(address.to_string()));
-        let (data, certs, ready) = (self.data_dir(id), self.certs_dir(), self.ready_path(id));
-        let arguments: [(&str, &OsStr); 6] = [
-            ("--data", data.as_os_str()),
-            ("--certs", certs.as_os_str()),
-            ("--ready-file", ready.as_os_str()),
-            ("--peer-listen", &listen[0]),
-            ("--client-listen", &listen[1]),
-            ("--metrics-listen", &listen[2]),
-        ];
-        let mut command = serve_command(&self.plan.program, arguments);
+        let member = self.member(id)?;
+        let mut command = without_settings(&self.plan.program);
+        command.args(["serve", "--stop-with-stdin"]);
+        command.arg("--data").arg(self.data_dir(id));
+        command.arg("--certs").arg(self.certs_dir());
+        command.arg("--ready-file").arg(self.ready_path(id));
+        command.arg("--peer-listen").arg(member.peer_listen.to_string());
+        command.arg("--client-listen").arg(member.client_listen.to_string());
+        command.arg("--metrics-listen").arg(member.metrics_listen.to_string());
         command.args(&self.plan.serve_arguments);
         Ok(command)
     }
@@ -357,19 +350,11 @@ impl LocalCluster {
         server_folder(&self.plan.folder, id).join("ready")
     }
 
-    fn index_of(&self, id: NodeId) -> Result<usize, LocalClusterError> {
-        let index = self.plan.members.iter().position(|member| member.id == id);
-        index.ok_or(LocalClusterError::NotRunning(id))
+    fn member(&self, id: NodeId) -> Result<&LocalMember, LocalClusterError> {
+        self.plan.members.iter().find(|member| member.id == id).ok_or(LocalClusterError::NotRunning(id))
     }
 
     fn process(&mut self, id: NodeId) -> Result<&mut ServerProcess, LocalClusterError> {
-        let index = self.index_of(id)?;
-        self.processes[index].as_mut().ok_or(LocalClusterError::NotRunning(id))
-    }
-
-    fn forget(&mut self, id: NodeId) -> Result<(), LocalClusterError> {
-        let index = self.index_of(id)?;
-        self.processes[index] = None;
-        Ok(())
+        self.processes.get_mut(&id).ok_or(LocalClusterError::NotRunning(id))
     }
 }

@@ -8,7 +8,7 @@ use raftmap_client::{Client, MemberAddresses};
 use raftmap_raft::NodeId;
 
 use super::plan::{LocalMember, names_of, server_folder};
-use super::process::clear_settings;
+use super::process::without_settings;
 use super::{LocalCluster, LocalClusterError, OPERATOR};
 use raftmap_node::free_loopback_addresses;
 use raftmap_node::tls::certs::{Authority, LIFETIME};
@@ -58,25 +58,11 @@ impl LocalCluster {
         authority.issue_to(&certs, &Role::Node(id), &names_of([&member]), LIFETIME)?;
         fs::create_dir_all(&folder).map_err(LocalClusterError::io("create", &folder))?;
         let own = format!("{id}={},{}", member.peer_address, member.client_address);
-        let mut init = Command::new(&self.plan.program);
-        clear_settings(&mut init);
-        init.args([
-            "init",
-            "--cluster",
-            self.plan.cluster.as_str(),
-            "--id",
-            &id.to_string(),
-            "--member",
-            &own,
-        ])
-        .arg("--data")
-        .arg(self.data_dir(id))
-        .arg("--join")
-        .arg(self.endpoints().join(","))
-        .arg("--certs")
-        .arg(certs);
+        let mut init = without_settings(&self.plan.program);
+        init.args(["init", "--cluster", self.plan.cluster.as_str(), "--id", &id.to_string()]);
+        init.args(["--member", &own]).arg("--data").arg(self.data_dir(id));
+        init.args(["--join", &self.endpoints().join(",")]).arg("--certs").arg(certs);
         self.plan.members.push(member);
-        self.processes.push(None);
         Ok((id, init))
     }
 
@@ -85,7 +71,7 @@ impl LocalCluster {
     /// # Errors
     /// Fails if there is no such server.
     pub fn addresses(&self, id: NodeId) -> Result<MemberAddresses, LocalClusterError> {
-        let member = &self.plan.members[self.index_of(id)?];
+        let member = self.member(id)?;
         Ok(MemberAddresses {
             id: id.0,
             peer_address: member.peer_address.clone(),
@@ -109,9 +95,9 @@ impl LocalCluster {
         if self.is_running(id) {
             return Err(LocalClusterError::Running(id));
         }
-        let index = self.index_of(id)?;
-        self.plan.members.remove(index);
-        self.processes.remove(index);
+        self.member(id)?;
+        self.plan.members.retain(|member| member.id != id);
+        self.processes.remove(&id);
         Ok(())
     }
 }

@@ -1,6 +1,5 @@
 //! Runs a server as a child process.
 
-use std::ffi::OsStr;
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -157,24 +156,12 @@ impl Drop for ServerProcess {
     }
 }
 
-/// Removes settings of raftmap from the environment of a command.
-pub(crate) fn clear_settings(command: &mut Command) {
+/// A command for the `raftmap` program, without the settings in the environment of this process.
+pub(crate) fn without_settings(program: &Path) -> Command {
+    let mut command = Command::new(program);
     let names = std::env::vars_os().map(|(name, _)| name);
     for name in names.filter(|name| name.to_string_lossy().starts_with("RAFTMAP_")) {
         command.env_remove(name);
-    }
-}
-
-/// The command that runs a server on a data directory.
-pub(crate) fn serve_command<'a>(
-    program: &Path,
-    arguments: impl IntoIterator<Item = (&'a str, &'a OsStr)>,
-) -> Command {
-    let mut command = Command::new(program);
-    clear_settings(&mut command);
-    command.arg("serve").arg("--stop-with-stdin");
-    for (flag, value) in arguments {
-        command.arg(flag).arg(value);
     }
     command
 }
