@@ -1,14 +1,14 @@
 //! The state that commands read: all databases at one revision.
 
 use std::ops::Deref;
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Mutex, OnceLock};
 
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 use raftmap_state::redis::DATABASE_PREFIX;
 use raftmap_state::{
     Answer, ElementView, ElementsId, Engine, KeyHead, KeyRange, ListedKey, MapId, MapName, StateError,
-    UnreadValue, WriteId,
+    UnreadValue, WriteId, locked,
 };
 
 use crate::refusal::{NOT_AN_INTEGER, Refusal};
@@ -85,11 +85,11 @@ impl<V> ViewSource<V> {
 
     /// The error of a read that has failed, if any.
     pub fn take_error(&self) -> Option<StateError> {
-        self.error.lock().unwrap_or_else(PoisonError::into_inner).take()
+        locked(&self.error).take()
     }
 
     fn ok<T>(&self, read: Result<T, StateError>) -> Option<T> {
-        read.map_err(|error| *self.error.lock().unwrap_or_else(PoisonError::into_inner) = Some(error)).ok()
+        read.map_err(|error| *locked(&self.error) = Some(error)).ok()
     }
 }
 

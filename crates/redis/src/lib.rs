@@ -34,7 +34,6 @@ pub mod fuzz;
 mod host;
 mod map;
 mod memory;
-mod mutex;
 mod pubsub;
 mod relay;
 mod run;

@@ -2,9 +2,10 @@
 //! one would read past all earlier ones for each pop.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use bytes::Bytes;
+use raftmap_state::locked;
 
 /// Reading past fewer rows is faster than starting a new read.
 const ROWS_MIN: usize = 32;
@@ -25,7 +26,7 @@ impl Skipped {
         let mut row = rows.next();
         let Some((name, _)) = row.as_ref().filter(|(name, _)| is_changed(name)) else { return row };
         let (mut first, mut last, mut passed) = (name.clone(), name.clone(), 0);
-        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut known = locked(&self.0);
         while let Some((name, _)) = row.take_if(|(name, _)| is_changed(name)) {
             let around = known.range::<Bytes, _>(..=&name).next_back().filter(|(_, to)| name <= **to);
             if let Some((from, to)) = around.map(|(from, to)| (from.clone(), to.clone())) {

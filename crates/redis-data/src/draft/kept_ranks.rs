@@ -5,11 +5,12 @@
 //! Reads still use the rows while the set is being changed: a copy for each revision would take up to several megabytes
 //! per batch.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use bytes::Bytes;
 use indexmap::IndexMap;
 use raftmap_raft::LogIndex;
+use raftmap_state::locked;
 
 use super::revision::Revision;
 use crate::collection::{Ranks, SharedRanks};
@@ -52,7 +53,7 @@ impl KeptRanks {
     }
 
     pub(super) fn take(&self, database: usize, key: &Bytes, revision: LogIndex) -> Ranks {
-        let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut kept = locked(&self.0);
         let Some(set) = kept.sets.swap_remove(&(database, key.clone())) else { return Ranks::default() };
         kept.bytes -= set.bytes;
         drop(kept);
@@ -60,7 +61,7 @@ impl KeptRanks {
     }
 
     pub(super) fn lend(&self, database: usize, key: &Bytes, revision: LogIndex) -> Ranks {
-        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let kept = locked(&self.0);
         let set = kept.sets.get(&(database, key.clone())).filter(|set| set.revision.is(revision));
         set.map(|set| set.ranks.lend()).unwrap_or_default()
     }
@@ -71,7 +72,7 @@ impl KeptRanks {
             let (revision, bytes) =
                 (unchanged.unwrap_or_else(|| changed.clone()), key.1.len() + ranks.bytes());
             let set = Set { revision, ranks: SharedRanks::new(ranks), bytes };
-            let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut kept = locked(&self.0);
             kept.bytes += bytes;
             let replaced = kept.sets.insert(key, set);
             kept.bytes -= replaced.map_or(0, |set| set.bytes);

@@ -12,11 +12,11 @@
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
-use raftmap_state::{ElementsId, KeyHead, KeyRange, Record, UnreadValue, WriteId};
+use raftmap_state::{ElementsId, KeyHead, KeyRange, Record, UnreadValue, WriteId, locked};
 
 use super::changes::{Change, Changes, NewContent};
 use crate::source::{ListedKeys, Pairs, Source};
@@ -58,7 +58,7 @@ impl Stacked {
     }
 
     fn add_rows(&self, rows: RowsOfKey) -> Option<ElementsId> {
-        let mut all = self.rows.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = locked(&self.rows);
         all.push(rows);
         u32::try_from(all.len() - 1).ok().map(ElementsId::unstored)
     }
@@ -68,7 +68,7 @@ impl Stacked {
         &self,
         id: ElementsId,
     ) -> (Option<ElementsId>, impl DoubleEndedIterator<Item = &ElementChanges>) {
-        let rows = |nth| self.rows.lock().unwrap_or_else(PoisonError::into_inner)[nth as usize].clone();
+        let rows = |nth| locked(&self.rows)[nth as usize].clone();
         let unchanged = || RowsOfKey { key: Bytes::new(), stored: Some(id), from: self.drafts.len() };
         let RowsOfKey { key, stored, from } = id.as_unstored().map_or_else(unchanged, rows);
         let changes = self.drafts[from..].iter().filter_map(move |draft| {

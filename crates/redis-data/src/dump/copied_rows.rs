@@ -5,11 +5,11 @@
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom, Write};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
-use raftmap_state::{ElementChanges, ElementsId, KeyHead, KeyRange, UnreadValue, WriteId};
+use raftmap_state::{ElementChanges, ElementsId, KeyHead, KeyRange, UnreadValue, WriteId, locked};
 
 use crate::source::{ListedKeys, Pairs, Source};
 
@@ -75,7 +75,7 @@ impl<F: Read + Write + Seek> CopiedRows<F> {
     }
 
     fn store(&self) -> MutexGuard<'_, Store<F>> {
-        self.store.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.store)
     }
 
     /// The index of the page that would have this name.

@@ -18,8 +18,7 @@ use std::time::Duration;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use aws_lc_rs::digest::{Digest, SHA256, digest};
 use raftmap_node::front::counted_address;
-
-use crate::mutex::lock;
+use raftmap_state::locked;
 #[cfg(test)]
 use raftmap_test_clock::{Instant, sleep, timeout_at};
 use tokio::sync::{Mutex as Queue, watch};
@@ -69,12 +68,13 @@ impl RedisPassword {
     /// Checks what a client has sent, after the checks before it.
     pub(crate) async fn check(&self, address: IpAddr, sent: &[u8]) -> Verdict {
         let attempt = Attempt { address: counted_address(address), hash: digest(&SHA256, sent) };
-        let (deadline, queue) = (Instant::now() + WAIT_MAX, lock(&self.0.history).queue_of(attempt.address));
+        let (deadline, queue) =
+            (Instant::now() + WAIT_MAX, locked(&self.0.history).queue_of(attempt.address));
         let Ok(guard) = timeout_at(deadline, queue.lock()).await else { return Verdict::Throttled };
         // A program with an outdated password repeats it. That is no new guess, and must not delay its neighbors.
-        let is_new = !lock(&self.0.history).is_repeated(&attempt);
+        let is_new = !locked(&self.0.history).is_repeated(&attempt);
         let _guard = is_new.then_some(guard);
-        let is_stranger = is_new && !lock(&self.0.history).admitted.contains(&attempt.address);
+        let is_stranger = is_new && !locked(&self.0.history).admitted.contains(&attempt.address);
         let mut strangers_guard = None;
         if is_stranger {
             let Ok(guard) = timeout_at(deadline, self.0.strangers.lock()).await else {
@@ -84,10 +84,10 @@ impl RedisPassword {
         }
         let expected = digest(&SHA256, self.0.password.borrow().as_bytes());
         if !sent.is_empty() && is_same(&attempt.hash, &expected) {
-            remember(&mut lock(&self.0.history).admitted, attempt.address);
+            remember(&mut locked(&self.0.history).admitted, attempt.address);
             return Verdict::Right;
         }
-        remember(&mut lock(&self.0.history).wrong, attempt);
+        remember(&mut locked(&self.0.history).wrong, attempt);
         sleep(STRANGERS_PAUSE).await;
         drop(strangers_guard);
         sleep(ADDRESS_PAUSE - STRANGERS_PAUSE).await;

@@ -32,11 +32,10 @@ use std::sync::Mutex;
 use bytes::Bytes;
 use indexmap::IndexMap;
 use raftmap_redis_data::source::DATABASES;
-use raftmap_state::KeyRange;
+use raftmap_state::{KeyRange, locked};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::memory::work_bytes;
-use crate::mutex::lock;
 
 /// A cursor has one digit for the pace, and 13 for the hash, because Lua prints no more than 14 digits.
 ///
@@ -140,7 +139,7 @@ impl Cursors {
             return Ok(Page::new(database, 0, Place { since: revision, ..Place::default() }));
         };
         let hash = cursor % HASHES;
-        match lock(&self.0).by_hash.get(&(database, hash)) {
+        match locked(&self.0).by_hash.get(&(database, hash)) {
             Some(place) => Ok(Page::new(database, pace, place.clone())),
             None => Err(Search { database, pace, hash, revision, ..Search::default() }),
         }
@@ -150,7 +149,7 @@ impl Cursors {
     pub(super) fn page_after(&self, search: Search) -> Page {
         let Search { database, pace, revision, found, keys, .. } = search;
         let at = |first| Place { first, since: revision, ..Place::default() };
-        let mut places = lock(&self.0);
+        let mut places = locked(&self.0);
         let searched = places.searched[database].replace(revision);
         // A writer can cause this search again if the key is gone, or is too new for the last search to know it.
         let may_recur = found.is_none_or(|written| searched.is_some_and(|searched| written > searched));
@@ -177,16 +176,16 @@ impl Cursors {
             _ => goal,
         });
         let hash = hash_of(database, &first);
-        lock(&self.0).add(database, hash, Place { first: Some(first), since: place.since, goal });
+        locked(&self.0).add(database, hash, Place { first: Some(first), since: place.since, goal });
         u64::from(pace) * HASHES + hash
     }
 
     pub(super) fn random_position(&self, database: usize) -> Bytes {
-        lock(&self.0).random_positions[database].clone()
+        locked(&self.0).random_positions[database].clone()
     }
 
     pub(super) fn set_random_position(&self, database: usize, position: Bytes) {
-        lock(&self.0).random_positions[database] = position;
+        locked(&self.0).random_positions[database] = position;
     }
 }
 

@@ -5,11 +5,11 @@ use std::time::Duration;
 
 use raftmap_node::api::{Call, Failure, ReadOptions};
 use raftmap_redis_data::refusal::Refusal;
+use raftmap_state::locked;
 use tokio::sync::oneshot;
 
 use super::MapError;
 use crate::host::{Node, StateView, now, spawn};
-use crate::mutex::lock;
 
 type Reader = oneshot::Sender<Result<StateView, Failure>>;
 
@@ -33,7 +33,7 @@ impl FreshViews {
     pub(super) async fn open(self: &Arc<Self>) -> Result<StateView, MapError> {
         let (reader, view) = oneshot::channel();
         let is_first = {
-            let mut waiting = lock(&self.waiting);
+            let mut waiting = locked(&self.waiting);
             waiting.push(reader);
             waiting.len() == 1
         };
@@ -46,7 +46,7 @@ impl FreshViews {
 
     async fn open_for_all(self: Arc<Self>) {
         tokio::task::yield_now().await;
-        let mut readers = std::mem::take(&mut *lock(&self.waiting));
+        let mut readers = std::mem::take(&mut *locked(&self.waiting));
         let view = self.node.open_state(ReadOptions::default(), call(self.timeout)).await;
         // The clients may have disconnected.
         let last = readers.pop();

@@ -9,7 +9,7 @@ use raftmap_redis_data::notification::{DatabaseSet, Demand, Flags};
 use raftmap_redis_data::source::{DATABASES, map_of_database};
 use raftmap_redis_data::topic::{Topic, TopicKind};
 use raftmap_state::internal::EVENTS_KEY;
-use raftmap_state::{Fed, MapName};
+use raftmap_state::{Fed, MapName, locked};
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
@@ -17,7 +17,6 @@ use super::counts::Counts;
 use super::queue::Queue;
 use super::recorded::{Recorded, View};
 use super::subscribers::Subscribers;
-use crate::mutex::lock;
 
 /// The messages of this many writes of the largest size can wait for subscribers, but with ample memory at least so
 /// many bytes.
@@ -69,7 +68,7 @@ impl Broker {
     }
 
     fn change(&self, topic: &Topic, change: impl FnOnce(&mut Subscribers)) {
-        let mut subscribers = lock(&self.subscribers);
+        let mut subscribers = locked(&self.subscribers);
         let before = subscribers.count(topic);
         change(&mut subscribers);
         self.adjust_feed(&subscribers);
@@ -79,23 +78,23 @@ impl Broker {
 
     /// Tells subscribers of a new primary, in the format of Sentinels.
     pub(crate) fn announce_primary(&self, message: &str) {
-        lock(&self.subscribers).announce_primary(&Bytes::copy_from_slice(message.as_bytes()));
+        locked(&self.subscribers).announce_primary(&Bytes::copy_from_slice(message.as_bytes()));
     }
 
     /// The number of subscribers of a topic at this server.
     pub(crate) fn local_count(&self, topic: &Topic) -> usize {
-        lock(&self.subscribers).count(topic)
+        locked(&self.subscribers).count(topic)
     }
 
     /// The topics with subscribers at this server.
     pub(crate) fn local_topics(&self) -> Vec<Topic> {
-        lock(&self.subscribers).topics().iter().map(|(topic, _)| topic.clone()).collect()
+        locked(&self.subscribers).topics().iter().map(|(topic, _)| topic.clone()).collect()
     }
 
     /// The numbers of channels, patterns and shard channels with subscribers at this server.
     pub(crate) fn describe(&self, is_visible: impl Fn(&Topic) -> bool) -> [usize; 3] {
         TopicKind::ALL.map(|kind| {
-            lock(&self.subscribers).topics().of_kind(kind).keys().filter(|it| is_visible(it)).count()
+            locked(&self.subscribers).topics().of_kind(kind).keys().filter(|it| is_visible(it)).count()
         })
     }
 
@@ -126,7 +125,7 @@ impl Broker {
 
     /// Lets the feed return what the subscribers need. Call this when the setting may have changed.
     pub(crate) fn follow_setting(&self) {
-        self.adjust_feed(&lock(&self.subscribers));
+        self.adjust_feed(&locked(&self.subscribers));
     }
 
     fn adjust_feed(&self, subscribers: &Subscribers) {
@@ -156,7 +155,7 @@ impl Broker {
                     let view = self.view().unwrap_or_default();
                     for (map, change) in changes {
                         let Some(database) = self.database_of(&map) else { continue };
-                        lock(&self.subscribers).deliver(
+                        locked(&self.subscribers).deliver(
                             database,
                             &change,
                             view.settings.at(change.revision.0),
@@ -166,10 +165,10 @@ impl Broker {
                         }
                     }
                 }
-                Fed::Gap => lock(&self.subscribers).lose(|_| true),
+                Fed::Gap => locked(&self.subscribers).lose(|_| true),
                 Fed::GapInKeys(map) => {
                     let Some(database) = self.database_of(&map) else { continue };
-                    lock(&self.subscribers).lose(|topic| DatabaseSet::of_topic(topic).contains(database));
+                    locked(&self.subscribers).lose(|topic| DatabaseSet::of_topic(topic).contains(database));
                 }
             }
             yield_now().await;
@@ -179,7 +178,7 @@ impl Broker {
     async fn follow_records(&self, recorded: &Recorded) {
         loop {
             sleep(RECORDS_INTERVAL).await;
-            let databases = lock(&self.subscribers).databases(self.setting());
+            let databases = locked(&self.subscribers).databases(self.setting());
             recorded.correct_own(databases).await;
         }
     }

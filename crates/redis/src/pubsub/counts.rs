@@ -8,9 +8,9 @@ use std::sync::Mutex;
 use bytes::Bytes;
 use raftmap_redis_data::notification::DatabaseSet;
 use raftmap_redis_data::topic::{Audience, Topic, TopicKind};
+use raftmap_state::locked;
 
 use super::topic_map::TopicMap;
-use crate::mutex::lock;
 
 #[derive(Default)]
 pub(crate) struct Counts(Mutex<TopicMap<usize>>);
@@ -18,7 +18,7 @@ pub(crate) struct Counts(Mutex<TopicMap<usize>>);
 impl Counts {
     /// Replaces `before` subscribers of a topic, which were counted, with `now`.
     pub(crate) fn replace(&self, topic: &Topic, before: usize, now: usize) {
-        let mut topics = lock(&self.0);
+        let mut topics = locked(&self.0);
         let count = topics.entry(topic);
         *count = *count - before + now;
         if *count == 0 {
@@ -27,21 +27,21 @@ impl Counts {
     }
 
     pub(super) fn subscribers(&self, topic: &Topic) -> usize {
-        lock(&self.0).get(topic).copied().unwrap_or(0)
+        locked(&self.0).get(topic).copied().unwrap_or(0)
     }
 
     /// The databases whose keyspace notifications have subscribers.
     pub(super) fn databases(&self) -> DatabaseSet {
-        lock(&self.0).coverage().databases()
+        locked(&self.0).coverage().databases()
     }
 
     pub(super) fn names(&self, kind: TopicKind) -> Vec<Bytes> {
-        lock(&self.0).of_kind(kind).keys().map(|topic| topic.name.clone()).collect()
+        locked(&self.0).of_kind(kind).keys().map(|topic| topic.name.clone()).collect()
     }
 }
 
 impl Audience for Counts {
     fn receivers(&self, channel: &Topic) -> usize {
-        lock(&self.0).matching(channel).map(|(_, count)| count).sum()
+        locked(&self.0).matching(channel).map(|(_, count)| count).sum()
     }
 }

@@ -6,9 +6,8 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use raftmap_redis_data::topic::Topic;
+use raftmap_state::locked;
 use tokio::sync::Notify;
-
-use crate::mutex::lock;
 
 /// A queue can always hold this much. It can hold more while the [`Backlog`] has room.
 const QUEUE_BYTES: usize = 32 << 20;
@@ -56,7 +55,7 @@ struct State {
 impl Queue {
     /// Returns the new size of the queue.
     fn push(&self, message: &Arc<Message>) -> usize {
-        let mut state = lock(&self.state);
+        let mut state = locked(&self.state);
         if !state.has_gap {
             state.bytes += message.bytes();
             state.messages.push_back(Arc::clone(message));
@@ -67,13 +66,13 @@ impl Queue {
 
     /// Records that messages are lost, and discards all others.
     pub(super) fn lose(&self) {
-        *lock(&self.state) = State { has_gap: true, ..State::default() };
+        *locked(&self.state) = State { has_gap: true, ..State::default() };
         self.changed.notify_one();
     }
 
     /// Whether messages were lost: the queue was too long, or this server did not receive them.
     pub(crate) fn has_gap(&self) -> bool {
-        lock(&self.state).has_gap
+        locked(&self.state).has_gap
     }
 
     /// Waits until there is a message or a gap.
@@ -84,7 +83,7 @@ impl Queue {
     }
 
     pub(crate) fn pop(&self) -> Option<Arc<Message>> {
-        let mut state = lock(&self.state);
+        let mut state = locked(&self.state);
         let message = state.messages.pop_front()?;
         state.bytes -= message.bytes();
         if state.messages.is_empty() {
@@ -95,11 +94,11 @@ impl Queue {
 
     /// The size of the messages that count as the connection's memory. The [`Backlog`] limits the rest.
     pub(crate) fn bytes(&self) -> usize {
-        lock(&self.state).bytes.min(QUEUE_BYTES)
+        locked(&self.state).bytes.min(QUEUE_BYTES)
     }
 
     pub(crate) fn clear(&self) {
-        *lock(&self.state) = State::default();
+        *locked(&self.state) = State::default();
     }
 }
 
@@ -135,9 +134,9 @@ impl Backlog {
             }
         }
         drop(message);
-        self.long.retain(|_, queue| lock(&queue.state).bytes > QUEUE_BYTES);
+        self.long.retain(|_, queue| locked(&queue.state).bytes > QUEUE_BYTES);
         while self.bytes.load(Ordering::Relaxed) > self.bytes_max {
-            let longest = self.long.iter().max_by_key(|(_, queue)| lock(&queue.state).bytes);
+            let longest = self.long.iter().max_by_key(|(_, queue)| locked(&queue.state).bytes);
             let Some((&connection, queue)) = longest else { break };
             queue.lose();
             self.long.remove(&connection);

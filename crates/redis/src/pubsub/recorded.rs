@@ -5,7 +5,7 @@
 //!
 //! A record outlasts its server: writes keep logging their events until its Redis port returns or it is removed.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use raftmap_node::api::Call;
 use raftmap_node::node::Node;
 use raftmap_redis_data::notification::{DatabaseSet, Flags};
 use raftmap_state::redis::NOTIFY_KEY;
-use raftmap_state::{Records, RecordsChange};
+use raftmap_state::{Records, RecordsChange, locked};
 use tracing::debug;
 
 use super::setting::History;
@@ -54,7 +54,7 @@ impl Recorded {
     }
 
     pub(super) fn view(&self) -> Arc<View> {
-        let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut last = locked(&self.last);
         let records = self.node.records();
         if !Arc::ptr_eq(&last.records, &records) {
             let (mut settings, own) = (last.settings.clone(), self.node.identity().node());

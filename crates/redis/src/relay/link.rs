@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
 use foldhash::HashMap;
+use raftmap_state::locked;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
@@ -13,7 +14,6 @@ use super::messages::ToLeader;
 use super::transport::Outbox;
 use super::units::Tables;
 use crate::map::MapError;
-use crate::mutex::lock;
 use crate::unit::{Unit, UnitResult};
 
 pub(crate) struct Link {
@@ -41,7 +41,7 @@ struct Leaving<'a>(&'a Link, u64);
 
 impl Drop for Leaving<'_> {
     fn drop(&mut self) {
-        let mut requests = lock(&self.0.requests);
+        let mut requests = locked(&self.0.requests);
         if requests.unanswered.contains_key(&self.1) {
             self.0.outbox.send(ToLeader::Leave.encode(self.1, &mut requests.sender));
         }
@@ -55,7 +55,7 @@ impl Link {
 
     /// Whether the leader wants all writes, and can still be reached.
     pub(super) fn takes_all(&self) -> bool {
-        self.takes_all.load(Ordering::Relaxed) && self.outbox.is_open() && !lock(&self.requests).is_closed
+        self.takes_all.load(Ordering::Relaxed) && self.outbox.is_open() && !locked(&self.requests).is_closed
     }
 
     pub(super) fn set_takes_all(&self, takes_all: bool) {
@@ -68,7 +68,7 @@ impl Link {
             // The answer may wait for memory.
             units.iter().for_each(|unit| unit.release_memory());
         }
-        let mut requests = lock(&self.requests);
+        let mut requests = locked(&self.requests);
         requests.last_number += 1;
         let (number, (sender, answer)) = (requests.last_number, oneshot::channel());
         (!requests.is_closed && self.outbox.send(message.encode(number, &mut requests.sender))).then(|| {
@@ -110,21 +110,21 @@ impl Link {
     /// Passes on the answer to a request.
     pub(super) fn answer(&self, number: u64, results: Vec<UnitResult>) {
         // The client may have disconnected.
-        drop(lock(&self.requests).unanswered.remove(&number).map(|to| to.send(results)));
+        drop(locked(&self.requests).unanswered.remove(&number).map(|to| to.send(results)));
     }
 
     /// Sends no further request.
     pub(super) fn drain(&self) {
-        lock(&self.requests).is_closed = true;
+        locked(&self.requests).is_closed = true;
     }
 
     pub(super) fn is_drained(&self) -> bool {
-        let requests = lock(&self.requests);
+        let requests = locked(&self.requests);
         requests.is_closed && requests.unanswered.is_empty()
     }
 
     /// The outcome of all unanswered requests is then unknown.
     pub(super) fn close(&self) {
-        *lock(&self.requests) = Requests { is_closed: true, ..Requests::default() };
+        *locked(&self.requests) = Requests { is_closed: true, ..Requests::default() };
     }
 }

@@ -25,6 +25,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
+use raftmap_state::locked;
 use tokio::sync::watch;
 
 use self::busy::BusyKeys;
@@ -35,7 +36,6 @@ use self::messages::ToFollower;
 pub(crate) use self::messages::fuzz;
 use self::transport::Outbox;
 use crate::host::now;
-use crate::mutex::lock;
 use crate::unit::Key;
 
 #[derive(Default)]
@@ -89,7 +89,7 @@ impl Relay {
     }
 
     fn with_busy<T>(&self, change: impl FnOnce(&mut BusyKeys, Instant) -> T) -> T {
-        let mut busy = lock(&self.busy);
+        let mut busy = locked(&self.busy);
         let result = change(&mut busy, now());
         // All writes read the flag, so it is only written when it changes.
         if self.has_busy.load(Ordering::Relaxed) == busy.is_empty() {
@@ -111,7 +111,7 @@ impl Relay {
     }
 
     fn count_gatherings(&self, change: impl FnOnce(usize) -> usize) {
-        let mut count = lock(&self.gatherings);
+        let mut count = locked(&self.gatherings);
         let had_any = *count > 0;
         *count = change(*count);
         if had_any != (*count > 0) {
@@ -122,22 +122,22 @@ impl Relay {
     /// Tells a follower that this server takes units, and whether it wants all.
     pub(crate) fn add_follower(&self, follower: &Outbox) {
         follower.send(ToFollower::Busy(Vec::new()).encode());
-        let gatherings = lock(&self.gatherings);
+        let gatherings = locked(&self.gatherings);
         if *gatherings > 0 {
             follower.send(ToFollower::ForwardAll(true).encode());
         }
-        let mut followers = lock(&self.followers);
+        let mut followers = locked(&self.followers);
         followers.retain(Outbox::is_open);
         followers.push(follower.clone());
     }
 
     /// For a link that turns out to belong to the mesh.
     pub(crate) fn remove_follower(&self, follower: &Outbox) {
-        lock(&self.followers).retain(|it| !it.is_same(follower));
+        locked(&self.followers).retain(|it| !it.is_same(follower));
     }
 
     fn announce(&self, message: &ToFollower) {
-        let mut followers = lock(&self.followers);
+        let mut followers = locked(&self.followers);
         // A list of busy keys is only a hint, and would be outdated after a full outbox.
         let (is_hint, message) = (matches!(message, ToFollower::Busy(_)), message.encode());
         followers.retain(|follower| (is_hint && follower.is_full()) || follower.send(message.clone()));

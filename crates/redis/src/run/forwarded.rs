@@ -12,6 +12,7 @@ use foldhash::HashMap;
 use raftmap_redis_data::command::{Wait, Wanted};
 use raftmap_redis_data::memory::UNCOUNTED_BYTES_MAX;
 use raftmap_redis_data::refusal::OUT_OF_MEMORY;
+use raftmap_state::locked;
 use tokio_util::sync::CancellationToken;
 
 use super::Origin;
@@ -19,7 +20,6 @@ use super::runner::Runner;
 use super::upkeep::fire;
 use crate::host::{HeldMemory, LinkReader, LinkWriter, bridge, limit_bytes, sleep, spawn, spawn_blocking};
 use crate::map::MapError;
-use crate::mutex::lock;
 use crate::relay::mesh::{self, Mesh};
 use crate::relay::messages::{ToFollower, ToLeader};
 use crate::relay::transport::{self, Inbox, MEMORY_TIMEOUT, Outbox};
@@ -110,7 +110,7 @@ impl Accepted {
                 return None;
             }
             let (number, message) = decode(message, &mut receiver).await?;
-            let (this, mut waiting) = (Arc::clone(self), lock(&self.waiting));
+            let (this, mut waiting) = (Arc::clone(self), locked(&self.waiting));
             match message {
                 ToLeader::Run(database, units) => {
                     spawn(this.run(number, database, units, memory));
@@ -196,7 +196,7 @@ impl Accepted {
                 pause = leave.child_token();
                 attempt.set(queue(pause.clone()));
             };
-            lock(&self.waiting).remove(&number);
+            locked(&self.waiting).remove(&number);
             if !self.outbox.send(ToFollower::Done(number, vec![result.clone()]).encode())
                 && let Some(receipt) = unit.take_receipt(&mut result)
             {

@@ -14,9 +14,9 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use foldhash::HashSet;
 use raftmap_redis_data::draft::KeyObserver;
+use raftmap_state::locked;
 use tokio::sync::watch;
 
-use crate::mutex::lock;
 use crate::unit::{Key, lane_key};
 
 /// The keys are spread over this many sets, so that none is locked for long while it grows.
@@ -59,7 +59,7 @@ impl Reservations {
     pub(super) fn reserve(self: &Arc<Self>, keys: impl IntoIterator<Item = Key>) -> Reservation {
         let reserved = Arc::new(Reserved::default());
         keys.into_iter().for_each(|key| reserved.add(key));
-        let mut all = lock(&self.all);
+        let mut all = locked(&self.all);
         all.push(Arc::clone(&reserved));
         self.has_any.store(true, Ordering::Relaxed);
         Reservation { of: Arc::clone(self), reserved }
@@ -73,13 +73,13 @@ impl Reservations {
         let is_other =
             |reserved: &&Arc<Reserved>| own.is_none_or(|own| !Arc::ptr_eq(&own.reserved, reserved));
         let binds = |reserved: &&Arc<Reserved>| own.is_some() || *reserved.phase.borrow() == Phase::Running;
-        Earlier(lock(&self.all).iter().take_while(is_other).filter(binds).cloned().collect())
+        Earlier(locked(&self.all).iter().take_while(is_other).filter(binds).cloned().collect())
     }
 }
 
 impl Reserved {
     fn shard(&self, key: Key) -> MutexGuard<'_, HashSet<Key>> {
-        lock(&self.keys[usize::from(key.to_le_bytes()[0]) % SHARDS])
+        locked(&self.keys[usize::from(key.to_le_bytes()[0]) % SHARDS])
     }
 
     fn add(&self, key: Key) {
@@ -121,7 +121,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        let mut all = lock(&self.of.all);
+        let mut all = locked(&self.of.all);
         all.retain(|other| !Arc::ptr_eq(other, &self.reserved));
         self.of.has_any.store(!all.is_empty(), Ordering::Relaxed);
         drop(all);

@@ -1,13 +1,14 @@
 //! What the commands of all connections share while they run: lanes, reserved keys, blocked commands, memory, and the
 //! threads of scripts. A *unit* is one command, script or transaction.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use raftmap_node::node::Change;
 use raftmap_redis_data::draft::KeptRanks;
 use raftmap_redis_data::limits::Limits;
 use raftmap_redis_data::source::DATABASES;
+use raftmap_state::locked;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::execute::Check;
@@ -120,7 +121,7 @@ impl Runner {
 
     /// The time of a commit, if it is so long that the drafts of a lane should overlap.
     pub(super) fn long_commit_time(&self) -> Option<Duration> {
-        if_long(&self.commit_time.lock().unwrap_or_else(PoisonError::into_inner))
+        if_long(&locked(&self.commit_time))
     }
 
     /// Makes the results of a draft count: commits its transaction, or confirms that what it has read is current.
@@ -140,14 +141,14 @@ impl Runner {
         let outcome = map.commit(Change::Packed(txn), name).await?;
         let ended = now();
         let ended_ms = u64::try_from((ended - self.server.began).as_millis()).unwrap_or(u64::MAX);
-        self.commit_time.lock().unwrap_or_else(PoisonError::into_inner).add(ended - sent, ended_ms);
+        locked(&self.commit_time).add(ended - sent, ended_ms);
         Ok(outcome)
     }
 }
 
 impl OfDatabase {
     pub(super) fn lanes(&self) -> MutexGuard<'_, Lanes<Job>> {
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.lanes)
     }
 }
 

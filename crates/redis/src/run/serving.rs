@@ -1,12 +1,13 @@
 //! Serves blocked commands on a draft, right after the unit that has brought what they wait for. So a push and its pop
 //! share a log entry.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
 use raftmap_redis_data::command::Wanted;
 use raftmap_redis_data::draft::Draft;
 use raftmap_redis_data::reply::Reply;
+use raftmap_state::locked;
 use tokio::sync::{Notify, oneshot};
 
 use super::waiters::Waiters;
@@ -35,7 +36,7 @@ impl SharedWaiters {
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Waiters<Waiter>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.0)
     }
 
     fn release(&self, id: WaiterId) {

@@ -1,10 +1,11 @@
 //! The keys of a database that have waiters. Lanes serve those at once; a task for each key notices all other changes.
 
-use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
 use foldhash::HashMap;
 use futures::future::{AbortHandle, abortable};
+use raftmap_state::locked;
 
 use crate::host::spawn;
 
@@ -24,7 +25,7 @@ impl WatchedKeys {
         key: &Bytes,
         start: impl FnOnce(Bytes) -> F,
     ) -> Arc<WatchedKey> {
-        let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = locked(&self.0);
         all.get(key).and_then(Weak::upgrade).unwrap_or_else(|| {
             // A copy, since a slice would keep the buffer of a connection.
             let key = Bytes::copy_from_slice(key);
@@ -40,7 +41,7 @@ impl WatchedKeys {
 impl Drop for WatchedKey {
     fn drop(&mut self) {
         self.task.abort();
-        let mut all = self.all.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut all = locked(&self.all.0);
         if all.get(&self.key).is_some_and(|watched| watched.strong_count() == 0) {
             all.remove(&self.key);
         }

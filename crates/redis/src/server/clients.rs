@@ -10,10 +10,9 @@ use raftmap_node::node::NodeId;
 use raftmap_redis_data::command::{is, wrong_number};
 use raftmap_redis_data::refusal::{Refusal, SYNTAX};
 use raftmap_redis_data::request::integer;
+use raftmap_state::locked;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
-
-use crate::mutex::lock;
 
 /// Each server takes the IDs of its clients from a range of its own. All are below 2⁵³, so that JavaScript and Lua
 /// represent them exactly.
@@ -87,7 +86,7 @@ pub(crate) struct Listed<'a> {
 
 impl Drop for Listed<'_> {
     fn drop(&mut self) {
-        lock(&self.clients.all).remove(&self.entry.id);
+        locked(&self.clients.all).remove(&self.entry.id);
     }
 }
 
@@ -115,17 +114,17 @@ impl Drop for Blocked {
 
 impl ClientEntry {
     pub(crate) fn set(&self, state: ClientState) {
-        *lock(&self.state) = state;
+        *locked(&self.state) = state;
     }
 
     fn is_subscriber(&self) -> bool {
-        let state = lock(&self.state);
+        let state = locked(&self.state);
         state.channels + state.patterns + state.shard_channels > 0
     }
 
     /// A line of `CLIENT LIST`.
     pub(crate) fn describe(&self) -> String {
-        let state = lock(&self.state).clone();
+        let state = locked(&self.state).clone();
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let letters = [
             (state.channels + state.patterns + state.shard_channels > 0, 'P'),
@@ -255,7 +254,7 @@ impl Clients {
     }
 
     pub(crate) fn blocked(&self) -> usize {
-        lock(&self.all).values().filter(|client| client.is_blocked.load(Ordering::Relaxed)).count()
+        locked(&self.all).values().filter(|client| client.is_blocked.load(Ordering::Relaxed)).count()
     }
 
     pub(crate) fn add(&self, id: u64, address: SocketAddr, local_address: SocketAddr) -> Listed<'_> {
@@ -285,12 +284,12 @@ impl Clients {
             killed: CancellationToken::new(),
         };
         let entry = Arc::new(entry);
-        lock(&self.all).insert(id, Arc::clone(&entry));
+        locked(&self.all).insert(id, Arc::clone(&entry));
         Listed { clients: self, entry }
     }
 
     fn matching(&self, filter: &ClientFilter, own_id: u64) -> Vec<Arc<ClientEntry>> {
-        let all = lock(&self.all);
+        let all = locked(&self.all);
         // A killed client may take a moment to end.
         let open = all.values().filter(|client| !client.killed.is_cancelled());
         open.filter(|client| filter.is_match(client, own_id)).cloned().collect()
@@ -309,7 +308,7 @@ impl Clients {
 
     /// The number of clients, and how many of them are subscribers.
     pub(crate) fn count(&self) -> (usize, usize) {
-        let all = lock(&self.all);
+        let all = locked(&self.all);
         (all.len(), all.values().filter(|client| client.is_subscriber()).count())
     }
 }

@@ -1,13 +1,14 @@
 //! What this server knows of its cluster: whether it can serve requests, and which server is the primary of Redis
 //! clients. The node decides both.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::Duration;
 
 use raftmap_node::ReadAndWrite;
 use raftmap_node::node::{Node, NodeId, RedisServer};
 use raftmap_raft::LogIndex;
 use raftmap_redis_data::refusal::Refusal;
+use raftmap_state::locked;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -100,7 +101,7 @@ impl Cluster {
         if !self.is_ready() {
             return None;
         }
-        let last = self.last.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let last = locked(&self.last).clone();
         let servers = self.servers();
         Some(choose(self.leader(), &servers, last).map_or(Primary::Here, Primary::At))
     }
@@ -138,7 +139,7 @@ impl Cluster {
             leader.mark_unchanged();
             ready.mark_unchanged();
             if let Some(Primary::At(now)) = self.primary() {
-                let before = self.last.lock().unwrap_or_else(PoisonError::into_inner).replace(now.clone());
+                let before = locked(&self.last).replace(now.clone());
                 if let Some(before) = before.filter(|before| *before != now) {
                     let switch = format!("{} {} {} {}", before.host, before.port, now.host, now.port);
                     for name in self.primary_names.all() {

@@ -7,11 +7,9 @@ use std::time::{Duration, Instant};
 
 use raftmap_node::api::Call;
 use raftmap_node::node::Node;
-use raftmap_state::{Records, RecordsChange};
+use raftmap_state::{Records, RecordsChange, locked};
 use tokio::sync::Notify;
 use tokio::time::sleep;
-
-use crate::mutex::lock;
 
 /// The name that is known before any client has asked.
 const DEFAULT_NAME: &str = "mymaster";
@@ -51,7 +49,7 @@ impl Recent {
         if !is_word || name == DEFAULT_NAME {
             return;
         }
-        let mut names = lock(&self.0);
+        let mut names = locked(&self.0);
         names.retain(|known| known.0 != name || known.1 != user);
         names.push((name.to_owned(), user));
         take_excess(&mut names);
@@ -111,7 +109,7 @@ impl PrimaryNames {
         let records = self.node.records();
         let shared = records.below(PREFIX).map(|(name, _)| String::from_utf8_lossy(name).into_owned());
         let others: BTreeSet<String> =
-            shared.chain(lock(&self.asked.0).iter().map(|(name, _)| name.clone())).collect();
+            shared.chain(locked(&self.asked.0).iter().map(|(name, _)| name.clone())).collect();
         std::iter::once(DEFAULT_NAME.to_owned()).chain(others).collect()
     }
 
@@ -119,7 +117,7 @@ impl PrimaryNames {
     pub(crate) async fn share(&self) {
         loop {
             self.has_unshared.notified().await;
-            let names = std::mem::take(&mut *lock(&self.unshared.0));
+            let names = std::mem::take(&mut *locked(&self.unshared.0));
             let change = addition(&self.node.records(), &names);
             if change.is_empty() {
                 continue;
@@ -146,7 +144,7 @@ mod tests {
         {
             names.add(name.as_bytes(), 1);
         }
-        assert_eq!(*lock(&names.0), [("shop".to_owned(), 1)]);
+        assert_eq!(*locked(&names.0), [("shop".to_owned(), 1)]);
     }
 
     #[test]
@@ -159,7 +157,7 @@ mod tests {
                 names.add(b"shop", 1);
             }
         }
-        let all = lock(&names.0);
+        let all = locked(&names.0);
         assert_eq!(all.len(), NAMES_MAX);
         assert_eq!(["shop", "blog", "0"].map(|name| all.iter().any(|it| it.0 == name)), [true, true, false]);
     }

@@ -14,8 +14,7 @@ use std::sync::{Arc, Mutex};
 use foldhash::HashMap;
 use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_lua::{Script, hash};
-
-use crate::mutex::lock;
+use raftmap_state::locked;
 
 /// How many scripts of `SCRIPT LOAD` are kept, and how many bytes of them.
 const LOADED_MAX: (usize, usize) = (16_384, 32 << 20);
@@ -181,7 +180,7 @@ impl Scripts {
         owner: impl FnOnce() -> u64,
         now_ms: u64,
     ) -> Result<(Arc<Script>, Option<ScriptBatch>), Refusal> {
-        let (hash, mut cache) = (hash(source), lock(&self.0));
+        let (hash, mut cache) = (hash(source), locked(&self.0));
         let stamp = cache.stamp(now_ms);
         // SHA-1 has collisions.
         if let Some(known) = cache.get(&hash).filter(|known| known.script.source == source) {
@@ -195,7 +194,7 @@ impl Scripts {
 
     /// Keeps a script that a client has sent. Returns what to tell the other servers.
     pub(crate) fn add(&self, script: Arc<Script>, is_loaded: bool, owner: u64, now_ms: u64) -> ScriptBatch {
-        let mut cache = lock(&self.0);
+        let mut cache = locked(&self.0);
         let known = Known { script, stamp: cache.stamp(now_ms), is_loaded, owner };
         cache.insert(known.clone());
         ScriptBatch { flushed: cache.flushed, scripts: vec![known] }
@@ -204,47 +203,47 @@ impl Scripts {
     /// Looks a script up by its hash, in upper or lower case.
     pub(crate) fn find(&self, hash: &[u8]) -> Option<Arc<Script>> {
         let hash = normalized(hash)?;
-        lock(&self.0).get(&hash).map(|known| Arc::clone(&known.script))
+        locked(&self.0).get(&hash).map(|known| Arc::clone(&known.script))
     }
 
     /// Whether a word can be a hash, but is none of a script here.
     pub(crate) fn lacks(&self, hash: &[u8]) -> bool {
-        normalized(hash).is_some_and(|hash| lock(&self.0).get(&hash).is_none())
+        normalized(hash).is_some_and(|hash| locked(&self.0).get(&hash).is_none())
     }
 
     /// The scripts with these hashes, as far as they are known.
     pub(crate) fn select<'a>(&self, hashes: impl IntoIterator<Item = &'a [u8]>) -> ScriptBatch {
-        let mut cache = lock(&self.0);
+        let mut cache = locked(&self.0);
         let scripts = hashes.into_iter().filter_map(|hash| cache.get(&normalized(hash)?).cloned()).collect();
         ScriptBatch { flushed: cache.flushed, scripts }
     }
 
     pub(crate) fn all(&self) -> ScriptBatch {
-        let cache = lock(&self.0);
+        let cache = locked(&self.0);
         let scripts = cache.loaded.oldest_first().chain(cache.evaluated.oldest_first()).collect();
         ScriptBatch { flushed: cache.flushed, scripts }
     }
 
     /// Takes over what another server knows.
     pub(crate) fn merge(&self, batch: ScriptBatch) {
-        let mut cache = lock(&self.0);
+        let mut cache = locked(&self.0);
         cache.flush_up_to(batch.flushed);
         batch.scripts.into_iter().for_each(|known| cache.insert(known));
     }
 
     pub(crate) fn count(&self) -> usize {
-        let Cache { loaded, evaluated, .. } = &*lock(&self.0);
+        let Cache { loaded, evaluated, .. } = &*locked(&self.0);
         loaded.entries.len()
             + evaluated.entries.keys().filter(|hash| !loaded.entries.contains_key(*hash)).count()
     }
 
     pub(crate) fn latest_stamp(&self) -> u64 {
-        lock(&self.0).latest
+        locked(&self.0).latest
     }
 
     /// Removes all scripts, and later refuses those up to `stamp`. Returns what to tell the other servers.
     pub(crate) fn flush(&self, stamp: u64) -> ScriptBatch {
-        let mut cache = lock(&self.0);
+        let mut cache = locked(&self.0);
         let flushed = cache.latest.max(stamp);
         cache.flush_up_to(flushed);
         ScriptBatch { flushed, scripts: Vec::new() }
@@ -319,7 +318,7 @@ mod tests {
                     .unwrap();
                 assert!(has(&scripts, "return 'used'"));
             }
-            let pool = &lock(&scripts.0).evaluated;
+            let pool = &locked(&scripts.0).evaluated;
             let share = &pool.shares[&1];
             assert!(pool.entries.len() <= EVALUATED_MAX.0 && share.bytes <= EVALUATED_MAX.1);
             assert_eq!(

@@ -9,8 +9,7 @@ use foldhash::fast::RandomState;
 use raftmap_node::api::Code;
 use raftmap_redis_data::command::{COMMANDS, WRONG_NUMBER};
 use raftmap_redis_data::draft::Lookups;
-
-use crate::mutex::lock;
+use raftmap_state::locked;
 
 /// Scripts can make up any code. Beyond so many, and beyond this length, theirs count as `ERR`.
 const ERROR_CODES_MAX: usize = 128;
@@ -134,7 +133,7 @@ impl Stats {
         if errors.is_empty() {
             return;
         }
-        let mut counts = lock(&self.errors);
+        let mut counts = locked(&self.errors);
         for code in errors.iter().map(|error| code_of(error)) {
             if let Some(count) = counts.get_mut(code) {
                 *count += 1;
@@ -153,7 +152,7 @@ impl Stats {
             .flat_map(|stats| [&stats.calls, &stats.rejected, &stats.failed, &stats.time_us]);
         let others = [&self.hits, &self.misses, &self.input_bytes, &self.output_bytes];
         counts.chain(others).for_each(|count| count.store(0, Ordering::Relaxed));
-        lock(&self.errors).clear();
+        locked(&self.errors).clear();
     }
 
     fn total(&self) -> u64 {
@@ -161,13 +160,13 @@ impl Stats {
     }
 
     pub(crate) fn total_errors(&self) -> u64 {
-        lock(&self.errors).values().sum()
+        locked(&self.errors).values().sum()
     }
 
     /// Updates the rate. Called about once a second.
     pub(crate) fn sample(&self) {
         let totals = self.totals();
-        let mut rate = lock(&self.rate);
+        let mut rate = locked(&self.rate);
         let elapsed_ms = u64::try_from(rate.since.elapsed().as_millis()).unwrap_or(u64::MAX).max(1);
         let per_second = [0, 1, 2]
             .map(|nth| totals[nth].saturating_sub(rate.totals[nth]).saturating_mul(1000) / elapsed_ms);
@@ -176,7 +175,7 @@ impl Stats {
 
     /// Of the [totals](Self::totals).
     pub(crate) fn per_second(&self) -> [u64; 3] {
-        lock(&self.rate).per_second
+        locked(&self.rate).per_second
     }
 
     /// The lines of the section `Commandstats`.
@@ -199,7 +198,7 @@ impl Stats {
 
     /// The lines of the section `Errorstats`.
     pub(crate) fn error_lines(&self) -> Vec<String> {
-        lock(&self.errors).iter().map(|(code, count)| format!("errorstat_{code}:count={count}")).collect()
+        locked(&self.errors).iter().map(|(code, count)| format!("errorstat_{code}:count={count}")).collect()
     }
 }
 

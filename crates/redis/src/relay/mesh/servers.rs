@@ -12,11 +12,12 @@
 //!    it answers a request within 500 ms.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 
 use bytes::Bytes;
 use raftmap_node::node::NodeId;
 use raftmap_raft::LogIndex;
+use raftmap_state::locked;
 use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
@@ -69,7 +70,7 @@ fn counts<'a>(broker: &'a Broker, topics: &'a [Topic]) -> impl Iterator<Item = V
 
 impl Mesh {
     pub(super) fn links(&self) -> MutexGuard<'_, BTreeMap<NodeId, Outgoing>> {
-        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+        locked(&self.links)
     }
 
     pub(super) fn update(&self, server: NodeId, change: impl FnOnce(&mut Contact)) {
