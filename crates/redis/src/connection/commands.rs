@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftmap_node::users::Rights;
-use raftmap_redis_data::command::{ConnectionCommand, Outcome, describe, is};
+use raftmap_redis_data::command::{ConnectionCommand, describe, is};
 use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal};
 use raftmap_redis_data::reply::{OK, Reply};
 use raftmap_redis_data::source::database_of;
@@ -25,87 +25,80 @@ impl Connection<'_> {
         connection_command: ConnectionCommand,
         words: Vec<Bytes>,
         rights: Arc<Rights>,
-    ) -> Result<Outcome, MapError> {
+    ) -> Result<Reply, MapError> {
         if let Some(help) = connection_command.help(&words) {
-            return Ok(Ok(help));
+            return Ok(help);
         }
         let map_rights = self.map.rights(&rights);
         Ok(match connection_command {
             ConnectionCommand::Ping if self.is_subscribed_mode() => {
                 let message = words.into_iter().next().unwrap_or_default();
-                Ok(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(message)]))
+                Reply::Array(vec![Reply::text("pong"), Reply::Bulk(message)])
             }
-            ConnectionCommand::Ping => server::ping(&words),
-            ConnectionCommand::Echo => Ok(Reply::Bulk(words[0].clone())),
-            ConnectionCommand::Select => match database_of(&words[0]) {
-                Ok(database) => {
-                    self.map = self.shared.databases.get(database);
-                    Ok(OK)
-                }
-                Err(refusal) => Err(refusal),
-            },
-            ConnectionCommand::Asking => Ok(OK),
+            ConnectionCommand::Ping => server::ping(&words)?,
+            ConnectionCommand::Echo => Reply::Bulk(words[0].clone()),
+            ConnectionCommand::Select => {
+                self.map = self.shared.databases.get(database_of(&words[0])?);
+                OK
+            }
+            ConnectionCommand::Asking => OK,
             ConnectionCommand::ReadOnly | ConnectionCommand::ReadWrite => {
                 self.has_sent_readonly = connection_command == ConnectionCommand::ReadOnly;
-                Ok(OK)
+                OK
             }
             ConnectionCommand::Unwatch => {
                 self.watched.clear();
-                Ok(OK)
+                OK
             }
-            ConnectionCommand::Client => self.client(&words, &rights).await,
+            ConnectionCommand::Client => self.client(&words, &rights).await?,
             ConnectionCommand::Cluster => {
                 self.shared.server.cluster.wait_for_start().await;
-                self.cluster(&words)
+                self.cluster(&words)?
             }
-            ConnectionCommand::Command => describe(&words),
-            ConnectionCommand::Latency => server::latency(&words),
-            ConnectionCommand::SlowLog => server::slowlog(&words),
+            ConnectionCommand::Command => describe(&words)?,
+            ConnectionCommand::Latency => server::latency(&words)?,
+            ConnectionCommand::SlowLog => server::slowlog(&words)?,
             ConnectionCommand::Config => Box::pin(self.config(&words, &rights)).await?,
             ConnectionCommand::Info => {
-                Ok(info::info(&self.shared.server, &self.shared.databases, &self.route, &rights, &words)
-                    .await)
+                info::info(&self.shared.server, &self.shared.databases, &self.route, &rights, &words).await
             }
-            ConnectionCommand::Script => Box::pin(self.script(&words, &rights)).await,
+            ConnectionCommand::Script => Box::pin(self.script(&words, &rights)).await?,
             // There are no functions to delete.
-            ConnectionCommand::Function if is(&words[0], "FLUSH") => check_mode(&words[1..]).map(|()| OK),
-            ConnectionCommand::Function => Err(Refusal("ERR functions are not supported: use EVAL".into())),
-            ConnectionCommand::Time => self.shared.server.clock.time().await,
+            ConnectionCommand::Function if is(&words[0], "FLUSH") => check_mode(&words[1..]).map(|()| OK)?,
+            ConnectionCommand::Function => {
+                return Err(Refusal::new("ERR functions are not supported: use EVAL").into());
+            }
+            ConnectionCommand::Time => self.shared.server.clock.time().await?,
             ConnectionCommand::Sentinel => {
                 self.shared.server.cluster.wait_for_start().await;
-                sentinel::sentinel(&words, &self.shared.server, &self.route, self.accepted.user_number())
+                sentinel::sentinel(&words, &self.shared.server, &self.route, self.accepted.user_number())?
             }
             ConnectionCommand::Subscribe => self.subscribe(TopicKind::Channel, &words, &rights).await?,
             ConnectionCommand::PSubscribe => self.subscribe(TopicKind::Pattern, &words, &rights).await?,
             ConnectionCommand::SSubscribe => self.subscribe(TopicKind::Shard, &words, &rights).await?,
-            ConnectionCommand::Unsubscribe => Ok(self.unsubscribe(TopicKind::Channel, words)),
-            ConnectionCommand::PUnsubscribe => Ok(self.unsubscribe(TopicKind::Pattern, words)),
-            ConnectionCommand::SUnsubscribe => Ok(self.unsubscribe(TopicKind::Shard, words)),
-            ConnectionCommand::PubSub => self.about_topics(&words, &rights),
-            ConnectionCommand::Role => Ok(sentinel::role(&self.shared.server)),
+            ConnectionCommand::Unsubscribe => self.unsubscribe(TopicKind::Channel, words),
+            ConnectionCommand::PUnsubscribe => self.unsubscribe(TopicKind::Pattern, words),
+            ConnectionCommand::SUnsubscribe => self.unsubscribe(TopicKind::Shard, words),
+            ConnectionCommand::PubSub => self.about_topics(&words, &rights)?,
+            ConnectionCommand::Role => sentinel::role(&self.shared.server),
             ConnectionCommand::Wait | ConnectionCommand::WaitAof => {
-                match CopiesWanted::parse(connection_command, &words) {
-                    Ok(wanted) => Ok(wanted.wait(self.shared).await),
-                    Err(refusal) => Err(refusal),
-                }
+                CopiesWanted::parse(connection_command, &words)?.wait(self.shared).await
             }
-            ConnectionCommand::Scan => match scan::parse(&words) {
-                Err(refusal) => Err(refusal),
-                Ok((cursor, count, filter)) => {
-                    let cursors = self.shared.databases.cursors();
-                    let (next, keys) =
-                        scan::scan_page(self.map, cursors, (cursor, count), &filter, map_rights, &self.claim)
-                            .await?;
-                    let keys = keys.into_iter().map(Reply::Bulk).collect();
-                    Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(keys)]))
-                }
-            },
+            ConnectionCommand::Scan => {
+                let (cursor, count, filter) = scan::parse(&words)?;
+                let cursors = self.shared.databases.cursors();
+                let (next, keys) =
+                    scan::scan_page(self.map, cursors, (cursor, count), &filter, map_rights, &self.claim)
+                        .await?;
+                let keys = keys.into_iter().map(Reply::Bulk).collect();
+                Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(keys)])
+            }
             ConnectionCommand::Keys => {
                 let filter = KeyFilter { pattern: words.into_iter().next(), kind: None };
                 scan::all_keys(self.map, &filter, map_rights, self.shared.limits.reply(), &self.claim).await?
             }
             ConnectionCommand::DbSize if map_rights.read().cover(b"", b"") => {
-                Ok(Reply::Integer(self.map.count_keys().await?.keys.cast_signed()))
+                Reply::Integer(self.map.count_keys().await?.keys.cast_signed())
             }
             // Only the keys that this user may read.
             ConnectionCommand::DbSize => {
@@ -114,19 +107,18 @@ impl Connection<'_> {
                     count += 1;
                     Ok(())
                 };
-                scan::for_each(self.map, &KeyFilter::default(), map_rights, count_key)
-                    .await?
-                    .map(|()| Reply::Integer(count))
+                scan::for_each(self.map, &KeyFilter::default(), map_rights, count_key).await?;
+                Reply::Integer(count)
             }
             ConnectionCommand::RandomKey => {
                 let key = scan::random_key(self.map, self.shared.databases.cursors(), map_rights).await?;
-                Ok(key.map_or(Reply::Null, Reply::Bulk))
+                key.map_or(Reply::Null, Reply::Bulk)
             }
-            ConnectionCommand::FlushDb | ConnectionCommand::FlushAll => match check_mode(&words) {
-                Ok(()) => self.clear(connection_command, &rights).await?,
-                Err(refusal) => Err(refusal),
-            },
-            _ => Err(Refusal::new("ERR Command not allowed inside a transaction")),
+            ConnectionCommand::FlushDb | ConnectionCommand::FlushAll => {
+                check_mode(&words)?;
+                self.clear(connection_command, &rights).await?
+            }
+            _ => return Err(Refusal::new("ERR Command not allowed inside a transaction").into()),
         })
     }
 
@@ -138,21 +130,15 @@ impl Connection<'_> {
     }
 
     /// Removes the keys of the selected database, or of all.
-    async fn clear(
-        &self,
-        connection_command: ConnectionCommand,
-        rights: &Rights,
-    ) -> Result<Outcome, MapError> {
+    async fn clear(&self, connection_command: ConnectionCommand, rights: &Rights) -> Result<Reply, MapError> {
         if connection_command == ConnectionCommand::FlushAll {
-            if let Err(refusal) = self.act_on_server(rights, "FLUSHALL", "") {
-                return Ok(Err(refusal));
-            }
+            self.act_on_server(rights, "FLUSHALL", "")?;
             self.shared.databases.clear().await.inspect_err(|_| self.accepted.act_failed("FLUSHALL"))?;
         } else if self.map.may_clear(rights) {
             self.map.clear().await?;
         } else {
-            return Ok(Err(NO_PERMISSION));
+            return Err(NO_PERMISSION.into());
         }
-        Ok(Ok(OK))
+        Ok(OK)
     }
 }

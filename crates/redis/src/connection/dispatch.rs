@@ -7,7 +7,6 @@ use raftmap_node::api::Code;
 use raftmap_node::users::Rights;
 use raftmap_redis_data::command::{self, Command, ConnectionCommand as Of, Run, is};
 use raftmap_redis_data::refusal::{NO_PERMISSION, Refusal};
-use raftmap_redis_data::reply::Reply;
 use raftmap_redis_data::request::Request;
 use raftmap_redis_data::source::{database_of, map_of_database, none_selected};
 
@@ -42,49 +41,42 @@ impl<'a> Connection<'a> {
             && !self.shared.server.is_sentinel();
         let keeps_database =
             is_select && request.get(1).is_some_and(|word| database_of(word) == Ok(self.map.database));
-        let planned = self.try_plan(request, found).await?;
+        let planned = self.try_plan(request, found).await;
         if is_select {
             self.is_select_refused = planned.is_err() && !keeps_database;
         }
-        Ok(planned.unwrap_or_else(|refusal| {
-            if let Some(code) = audit_code(&refusal) {
-                self.accepted.refused(name, code, &refusal.0);
-            }
-            Planned::Reply(Reply::Error(refusal.0))
-        }))
+        if let Err(MapError::Invalid(refusal)) = &planned
+            && let Some(code) = audit_code(refusal)
+        {
+            self.accepted.refused(name, code, &refusal.0);
+        }
+        planned
     }
 
     async fn try_plan(
         &mut self,
         mut request: Request,
         found: Result<&'static Command, Refusal>,
-    ) -> Result<Result<Planned<'a>, Refusal>, MapError> {
-        let command = match self.check_mode(&request, found) {
-            Ok(command) => command,
-            Err(refusal) => return Ok(Err(refusal)),
-        };
+    ) -> Result<Planned<'a>, MapError> {
+        let command = self.check_mode(&request, found)?;
         request.remove(0);
         let words = request;
         if let Run::Connection(of) = command.run
             && of.is_handshake()
         {
             // Boxed, so that the future of other requests is small.
-            return Ok(Box::pin(self.handshake(of, &words)).await.map(Planned::Reply));
+            return Ok(Planned::Reply(Box::pin(self.handshake(of, &words)).await?));
         }
-        let rights = match self.admit(command, &words).await {
-            Ok(rights) => rights,
-            Err(refusal) => return Ok(Err(self.refuse(refusal))),
-        };
+        let rights = self.admit(command, &words).await.map_err(|refusal| self.refuse(refusal))?;
         Ok(match command.run {
             Run::Connection(of @ (Of::Multi | Of::Exec | Of::Discard | Of::Watch)) => {
                 self.transact(of, words, rights).await?
             }
             Run::Connection(Of::Client) if self.queued.is_some() && is(&words[0], "REPLY") => {
-                let checked =
-                    self.muting.check_in_transaction(&words[1..]).map_err(|refusal| self.refuse(refusal));
-                checked.and_then(|()| self.queue(command, words)).map(Planned::Reply)
+                self.muting.check_in_transaction(&words[1..]).map_err(|refusal| self.refuse(refusal))?;
+                Planned::Reply(self.queue(command, words)?)
             }
-            _ if self.queued.is_some() => self.queue(command, words).map(Planned::Reply),
+            _ if self.queued.is_some() => Planned::Reply(self.queue(command, words)?),
             Run::Draft(_) => {
                 // A message is published in the default map, so it can run with commands for any database.
                 let (map, finish) = match command.name {
@@ -97,22 +89,23 @@ impl<'a> Connection<'a> {
                 let step = Step::of_user(command, words, &rights);
                 let wait = step.wait();
                 let unit = Unit { needs_receipt: true, ..Unit::of(Task::Command(step)) };
-                Ok(match wait {
+                match wait {
                     Some(wait) => Planned::Blocking(unit, wait),
                     None => Planned::Unit(map, unit, finish),
-                })
+                }
             }
-            Run::Connection(of) if of.is_script() => self.script_call(of, &words).and_then(|call| {
+            Run::Connection(of) if of.is_script() => {
+                let call = self.script_call(of, &words)?;
                 if call.needs_memory() {
                     self.shared.server.check_memory()?;
                 }
                 let unit = Unit { needs_receipt: true, ..Unit::of(Task::Script(Arc::new(call), rights)) };
-                Ok(Planned::Unit(Some(self.map), unit, ReplyKind::Script))
-            }),
-            Run::Connection(of @ (Of::Wait | Of::WaitAof)) => {
-                CopiesWanted::parse(of, &words).map(Planned::Copies)
+                Planned::Unit(Some(self.map), unit, ReplyKind::Script)
             }
-            Run::Connection(of) => self.run_connection_command(of, words, rights).await?.map(Planned::Reply),
+            Run::Connection(of @ (Of::Wait | Of::WaitAof)) => {
+                Planned::Copies(CopiesWanted::parse(of, &words)?)
+            }
+            Run::Connection(of) => Planned::Reply(self.run_connection_command(of, words, rights).await?),
         })
     }
 

@@ -71,11 +71,11 @@ impl Connection<'_> {
         kind: TopicKind,
         names: &[Bytes],
         rights: &Rights,
-    ) -> Result<Outcome, MapError> {
+    ) -> Result<Reply, MapError> {
         // Copies, since slices would keep the buffer of the request.
         let topics: Vec<Topic> = names.iter().map(|name| kind.named(Bytes::copy_from_slice(name))).collect();
         if !topics.iter().all(|topic| pubsub::may_subscribe(rights, topic)) {
-            return Ok(Err(NO_PERMISSION));
+            return Err(NO_PERMISSION.into());
         }
         // A server that lags must not deliver what was published before. Announcements of a new primary, for clients of
         // Sentinels, do not come from the map and need no revision.
@@ -90,7 +90,7 @@ impl Connection<'_> {
             replies.push(self.confirmation(pushes(kind).subscribe, kind, Reply::Bulk(topic.name)));
         }
         self.announce(added);
-        Ok(Ok(Reply::Multiple(replies)))
+        Ok(Reply::Multiple(replies))
     }
 
     /// Removes these topics, or all topics of this kind if none is named.

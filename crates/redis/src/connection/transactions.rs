@@ -103,40 +103,38 @@ impl<'a> Connection<'a> {
         of: Of,
         words: Vec<Bytes>,
         rights: Arc<Rights>,
-    ) -> Result<Result<Planned<'a>, Refusal>, MapError> {
-        let refused = |reason| Ok(Err(Refusal::new(reason)));
+    ) -> Result<Planned<'a>, MapError> {
+        let refused = |reason| Err(Refusal::new(reason).into());
         match (of, self.queued.is_some()) {
             (Of::Multi, false) => self.queued = Some(Queued::default()),
             (Of::Multi, true) => return refused("ERR MULTI calls can not be nested"),
             (Of::Discard, true) => (self.queued, self.watched) = Default::default(),
             (Of::Discard, false) => return refused("ERR DISCARD without MULTI"),
-            (Of::Exec, true) => return Ok(self.exec(rights).await),
+            (Of::Exec, true) => return Ok(self.exec(rights).await?),
             (Of::Exec, false) => return refused("ERR EXEC without MULTI"),
             (Of::Watch, true) => return refused("ERR WATCH inside MULTI is not allowed"),
-            _ => return Ok(self.watch(words).await?.map(Planned::Reply)),
+            _ => self.watch(words).await?,
         }
-        Ok(Ok(Planned::Reply(OK)))
+        Ok(Planned::Reply(OK))
     }
 
-    async fn watch(&mut self, mut keys: Vec<Bytes>) -> Result<Outcome, MapError> {
+    async fn watch(&mut self, mut keys: Vec<Bytes>) -> Result<(), MapError> {
         keys.retain(|key| can_exist(key) && !self.watched.contains(key));
-        if let Err(refusal) = self.shared.limits.check_keys(self.watched.len() + keys.len()) {
-            return Ok(Err(refusal));
-        }
+        self.shared.limits.check_keys(self.watched.len() + keys.len())?;
         if self.watched.len() > 0 && self.watched_database != self.map.database {
-            return Ok(Err(ONE_DATABASE));
+            return Err(ONE_DATABASE.into());
         }
         let mut watch = self.map.watch(keys.clone()).await?;
         if !watch.with_expired_fields.is_empty() {
             // Reading them removes those fields.
             let request = [vec!["exists".into()], watch.with_expired_fields].concat();
-            let unit = Arc::new(Unit::of_request(request).map_err(MapError::Invalid)?);
+            let unit = Arc::new(Unit::of_request(request)?);
             run::run_one(&self.shared.runner, self.map, &unit, Origin::Client).await?;
             watch = self.map.watch(keys).await?;
         }
         self.watched_database = self.map.database;
         self.watched.add(watch.states, watch.tracked);
-        Ok(Ok(OK))
+        Ok(())
     }
 
     /// Ends the open transaction, and returns it as a unit.
@@ -210,7 +208,7 @@ impl<'a> Connection<'a> {
                     match self.run_connection_command(connection_command, words, Arc::clone(&rights)).await {
                         // The transaction has committed, so its client must not be told that nothing was applied.
                         Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) => Err(refusal),
-                        result => result?,
+                        result => Ok(result?),
                     };
                 all.push(outcome.unwrap_or_else(|refusal| Reply::Error(refusal.0)));
             }

@@ -37,6 +37,13 @@ impl MapError {
     }
 }
 
+/// The request itself is rejected, for example for its arguments or its user's rights.
+impl From<Refusal> for MapError {
+    fn from(refusal: Refusal) -> Self {
+        Self::Invalid(refusal)
+    }
+}
+
 /// The failure of a scan.
 impl From<Error> for MapError {
     fn from(error: Error) -> Self {

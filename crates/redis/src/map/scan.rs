@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raftmap_client::{Client, Entry, Scan};
 use raftmap_node::users::MapRights;
 use raftmap_redis_data::collection::Type;
-use raftmap_redis_data::command::{Outcome, is};
+use raftmap_redis_data::command::is;
 use raftmap_redis_data::glob::{matches, prefix};
 use raftmap_redis_data::limits::ReplyLimit;
 use raftmap_redis_data::memory::Share;
@@ -111,7 +111,7 @@ pub(crate) async fn all_keys(
     rights: &MapRights,
     limit: ReplyLimit,
     claim: &Claim,
-) -> Result<Outcome, MapError> {
+) -> Result<Reply, MapError> {
     const TOO_MANY: Refusal = Refusal::new("ERR too many keys match: use SCAN");
     loop {
         let (mut keys, mut bytes, mut lacking) = (Vec::new(), 0, None);
@@ -127,8 +127,8 @@ pub(crate) async fn all_keys(
             lacking = Some(needed.next_power_of_two()).filter(|needed| !claim.raise(*needed));
             lacking.map_or(Ok(()), |_| Err(TOO_MANY))
         };
-        let outcome = for_each(map, filter, rights, take).await?.map(|()| Reply::Array(keys));
-        let Some(needed) = lacking else { return Ok(outcome) };
+        let outcome = for_each(map, filter, rights, take).await.map(|()| Reply::Array(keys));
+        let Some(needed) = lacking else { return outcome };
         claim.wait_for(needed).await.map_err(MapError::Refused)?;
     }
 }
@@ -161,16 +161,14 @@ pub(crate) async fn for_each(
     filter: &KeyFilter,
     rights: &MapRights,
     mut take: impl FnMut(Bytes) -> Result<(), Refusal>,
-) -> Result<Result<(), Refusal>, MapError> {
+) -> Result<(), MapError> {
     let client = map.client();
     let mut pages = scan_of(&client, filter.range(map.node.limits().key_bytes_max)).await?;
     while let Some(page) = pages.next_page().await? {
         let keys = page.entries.into_iter().filter(|entry| filter.is_match(entry, rights));
-        if let Err(refusal) = keys.map(|entry| entry.key).try_for_each(&mut take) {
-            return Ok(Err(refusal));
-        }
+        keys.map(|entry| entry.key).try_for_each(&mut take)?;
     }
-    Ok(Ok(()))
+    Ok(())
 }
 
 /// Parses the arguments of `SCAN`: cursor, count and filter.
