@@ -68,9 +68,9 @@ use self::relay::{Mesh, Relay};
 use self::run::Runner;
 #[cfg(test)]
 use self::run::simulation::host;
+use self::server::Server;
 use self::server::sentinel::ClientRoute;
 use self::server::stats::Stats;
-use self::server::{Purpose, Server};
 
 /// The interval in which the rate of commands is measured.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
@@ -99,7 +99,7 @@ pub struct RedisPortOptions {
     /// cluster mode.
     pub cluster_enabled: bool,
     /// If set, the port only tells clients where the primary is, as Sentinels do. The value is the number of this
-    /// server's Redis port.
+    /// server's Redis port. Some libraries reject a Sentinel port that also serves data.
     pub sentinel_for: Option<u16>,
 }
 
@@ -139,14 +139,6 @@ impl RedisPort {
     /// Opens the port on `listener`, for the maps of `node`. Requires a tokio runtime.
     ///
     /// # Errors
-    /// If the address of the listener cannot be determined.
-    pub fn open(listener: TcpListener, acceptor: ConnectionAcceptor, node: &Node) -> io::Result<Self> {
-        Self::open_with(listener, acceptor, node, RedisPortOptions::default())
-    }
-
-    /// Like [`Self::open`], with further options.
-    ///
-    /// # Errors
     /// If the address of the listener cannot be determined, or a limit is out of its range.
     pub fn open_with(
         listener: TcpListener,
@@ -154,10 +146,8 @@ impl RedisPort {
         node: &Node,
         options: RedisPortOptions,
     ) -> io::Result<Self> {
-        let purpose = match options.sentinel_for {
-            None => Purpose::Data,
-            Some(redis_port) => Purpose::Sentinel { redis_port },
-        };
+        let sentinel_for = options.sentinel_for;
+        let is_sentinel = sentinel_for.is_some();
         let (address, limits) = (listener.local_addr()?, options.limits()?);
         let (drain_timeout, stop) = (acceptor.drain_timeout(), CancellationToken::new());
         // Smaller writes still work, so such a setting does not keep the server from starting.
@@ -174,7 +164,7 @@ impl RedisPort {
             .refuse_plaintext_with(|socket| Box::pin(connection::plaintext::refuse(socket)))
             .with_password(options.password.is_some());
         let server =
-            Arc::new(Server::new(node, acceptor, address, purpose, &limits, options.cluster_enabled));
+            Arc::new(Server::new(node, acceptor, address, is_sentinel, &limits, options.cluster_enabled));
         let (relay, mesh) = (Arc::<Relay>::default(), Arc::<Mesh>::default());
         let runner =
             Arc::new(Runner::new(bridge(Arc::clone(&server)), databases.clone(), Arc::clone(&relay), limits));
@@ -191,9 +181,9 @@ impl RedisPort {
             stop: stop.clone(),
         });
         let port = OpenPort::open(listener, stop.clone(), move |socket, address| {
-            serve(Arc::clone(&shared), purpose, socket, address)
+            serve(Arc::clone(&shared), sentinel_for, socket, address)
         })?;
-        if purpose == Purpose::Data {
+        if !is_sentinel {
             port.run_while_open(run::accept(Arc::clone(&runner), Arc::clone(&mesh), stop));
             let following = relay::follow_leader(relay, bridge(Arc::clone(&server)), bridge(node.clone()));
             port.run_while_open(following);
@@ -255,7 +245,7 @@ async fn sample(stats: &Stats) {
     }
 }
 
-async fn serve(shared: Arc<Shared>, purpose: Purpose, socket: TcpStream, address: SocketAddr) {
+async fn serve(shared: Arc<Shared>, sentinel_for: Option<u16>, socket: TcpStream, address: SocketAddr) {
     let served = async {
         let local_address = socket.local_addr()?;
         let received = shared.stop.run_until_cancelled(shared.server.acceptor.receive(socket, address)).await;
@@ -264,10 +254,7 @@ async fn serve(shared: Arc<Shared>, purpose: Purpose, socket: TcpStream, address
             Io::Left(_) => None,
             Io::Right(tls) => tls.get_ref().1.server_name(),
         };
-        let redis_port = match purpose {
-            Purpose::Data => local_address.port(),
-            Purpose::Sentinel { redis_port } => redis_port,
-        };
+        let redis_port = sentinel_for.unwrap_or(local_address.port());
         let route = ClientRoute::new(server_name, SocketAddr::new(local_address.ip(), redis_port));
         Connection::new(&shared, accepted, address, local_address, route).serve(io).await
     };

@@ -51,7 +51,7 @@ impl Connection<'_> {
             watched: self.watched.len(),
             switches: self.switches,
             last_command: self.last_command,
-            active: Instant::now(),
+            active: Some(Instant::now()),
         };
         self.listed.entry.set(state);
     }

@@ -131,13 +131,7 @@ impl Connection<'_> {
             return Err(Refusal(reason.into()));
         }
         self.version = version;
-        let is_ready = self.shared.server.cluster.is_ready();
-        Ok(self.shared.server.hello(
-            self.id,
-            self.version_number(),
-            is_ready,
-            self.shared.server.is_sentinel(),
-        ))
+        Ok(self.shared.server.hello(self.id, self.version_number()))
     }
 
     pub(super) fn version_number(&self) -> i64 {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftmap_node::node::{MessageFeed, Node};
 use raftmap_redis_data::notification::{DatabaseSet, Demand, Flags};
-use raftmap_redis_data::source::{DATABASES, map_of_database};
+use raftmap_redis_data::source::{DATABASES, map_name};
 use raftmap_redis_data::topic::{Topic, TopicKind};
 use raftmap_state::internal::EVENTS_KEY;
 use raftmap_state::{Fed, MapName, locked};
@@ -51,9 +51,7 @@ impl Broker {
             subscribers: Mutex::new(Subscribers::new(bytes_max.min(share_bytes))),
             feed: node.map(|node| MessageFeed::new(node.clone(), share_bytes)),
             recorded: node.cloned().map(Recorded::new),
-            maps: std::array::from_fn(|database| {
-                MapName::new(&map_of_database(database)).expect("the names of databases are valid")
-            }),
+            maps: std::array::from_fn(map_name),
             counts: Arc::default(),
         }
     }

@@ -13,7 +13,7 @@ use raftmap_redis_data::codec::{put_all, put_bytes, put_len, take_all, take_byte
 use raftmap_redis_data::command::{self, Run};
 use raftmap_redis_data::draft::KeyState;
 use raftmap_redis_data::refusal::Refusal;
-use raftmap_redis_data::source::{DATABASES, map_of_database};
+use raftmap_redis_data::source::{DATABASES, map_name};
 use raftmap_redis_lua::{Script, ScriptCall};
 use raftmap_state::{KeyRange, MapName};
 
@@ -72,7 +72,7 @@ impl<T> Table<T> {
 }
 
 fn maps() -> impl Iterator<Item = MapName> {
-    (0..DATABASES).filter_map(|database| MapName::new(&map_of_database(database)).ok())
+    (0..DATABASES).map(map_name)
 }
 
 fn put_rights(out: &mut Vec<u8>, rights: &Rights) {

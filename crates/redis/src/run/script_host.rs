@@ -88,7 +88,7 @@ impl Host for ScriptHost {
             }
             ConnectionCommand::Time => runtime.block_on(server().clock.time()),
             ConnectionCommand::Info => {
-                let route = ClientRoute::new(None, server().address());
+                let route = ClientRoute::new(None, server().address);
                 Ok(runtime.block_on(info(server(), databases, &route, &self.rights, words)))
             }
             _ => listing::run((command, words), &self.rights, databases.cursors(), draft),

@@ -43,7 +43,7 @@ pub(crate) struct Switches {
 }
 
 /// What other clients can see of a connection.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ClientState {
     pub(crate) name: Bytes,
     pub(crate) database: usize,
@@ -58,7 +58,8 @@ pub(crate) struct ClientState {
     pub(crate) watched: usize,
     pub(crate) switches: Switches,
     pub(crate) last_command: &'static str,
-    pub(crate) active: Instant,
+    /// `None` before its first request.
+    pub(crate) active: Option<Instant>,
 }
 
 /// A connected client.
@@ -145,7 +146,7 @@ impl ClientEntry {
             self.local_address,
             text(&state.name),
             self.began.elapsed().as_secs(),
-            state.active.elapsed().as_secs(),
+            state.active.unwrap_or(self.began).elapsed().as_secs(),
             state.database,
             state.channels,
             state.patterns,
@@ -258,27 +259,12 @@ impl Clients {
     }
 
     pub(crate) fn add(&self, id: u64, address: SocketAddr, local_address: SocketAddr) -> Listed<'_> {
-        let now = Instant::now();
-        let state = ClientState {
-            name: Bytes::new(),
-            database: 0,
-            library: Bytes::new(),
-            library_version: Bytes::new(),
-            protocol: 2,
-            channels: 0,
-            patterns: 0,
-            shard_channels: 0,
-            queued: None,
-            watched: 0,
-            switches: Switches::default(),
-            last_command: "NULL",
-            active: now,
-        };
+        let state = ClientState { protocol: 2, last_command: "NULL", ..ClientState::default() };
         let entry = ClientEntry {
             id,
             address,
             local_address,
-            began: now,
+            began: Instant::now(),
             state: Mutex::new(state),
             is_blocked: AtomicBool::new(false),
             killed: CancellationToken::new(),

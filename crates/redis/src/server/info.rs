@@ -89,7 +89,7 @@ fn section(
                 format!("arch_bits:{}", usize::BITS),
                 format!("process_id:{}", std::process::id()),
                 format!("run_id:{:040x}", cluster.own_id().0),
-                format!("tcp_port:{}", server.address().port()),
+                format!("tcp_port:{}", server.address.port()),
                 format!("server_time_usec:{now_us}"),
                 format!("uptime_in_seconds:{uptime}"),
                 format!("uptime_in_days:{}", uptime / 86_400),

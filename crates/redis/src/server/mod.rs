@@ -48,16 +48,6 @@ use crate::pubsub::Broker;
 /// The Redis version whose commands are supported. Clients do not use features of later versions.
 pub(crate) const VERSION: &str = "7.2.0";
 
-/// What a port is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Purpose {
-    /// All commands. Clients can also use it as a Sentinel.
-    Data,
-    /// Only Sentinel commands, whose replies direct clients to `redis_port`. Some libraries reject a Sentinel port that
-    /// also serves data.
-    Sentinel { redis_port: u16 },
-}
-
 /// The state that commands such as `HELLO`, `INFO` and `CONFIG` report.
 pub(crate) struct Server {
     pub(crate) acceptor: ConnectionAcceptor,
@@ -69,8 +59,9 @@ pub(crate) struct Server {
     pub(crate) scripts: Scripts,
     pub(crate) stats: Stats,
     node: Node,
-    purpose: Purpose,
-    address: SocketAddr,
+    /// Whether the port accepts only Sentinel commands. Any other port accepts those, too.
+    is_sentinel: bool,
+    pub(crate) address: SocketAddr,
     is_cluster_enabled: bool,
     pub(crate) began: Instant,
     /// The number of connections since the start.
@@ -85,20 +76,20 @@ impl Server {
         node: &Node,
         acceptor: ConnectionAcceptor,
         address: SocketAddr,
-        purpose: Purpose,
+        is_sentinel: bool,
         limits: &Limits,
         is_cluster_enabled: bool,
     ) -> Self {
         Self {
             acceptor,
-            broker: Broker::new((purpose == Purpose::Data).then_some(node), limits.write_bytes_max),
+            broker: Broker::new((!is_sentinel).then_some(node), limits.write_bytes_max),
             clients: Clients::new(node.identity().node(), node.other_servers()),
             clock: Clock::new(node.cluster_clock()),
             cluster: Cluster::new(node.clone()),
             scripts: Scripts::default(),
             stats: Stats::default(),
             node: node.clone(),
-            purpose,
+            is_sentinel,
             data_size: DataSize::default(),
             address,
             is_cluster_enabled,
@@ -128,7 +119,7 @@ impl Server {
     }
 
     pub(crate) fn is_sentinel(&self) -> bool {
-        self.purpose != Purpose::Data
+        self.is_sentinel
     }
 
     /// Returns the ID for a new connection.
@@ -136,20 +127,16 @@ impl Server {
         self.connections.fetch_add(1, Ordering::Relaxed) + 1
     }
 
-    pub(crate) fn hello(&self, connection: u64, version: i64, is_ready: bool, is_sentinel: bool) -> Reply {
+    pub(crate) fn hello(&self, connection: u64, version: i64) -> Reply {
         let pairs = [
             ("server", Reply::text("redis")),
             ("version", Reply::text(VERSION)),
             ("proto", Reply::Integer(version)),
             ("id", Reply::Integer(connection.cast_signed())),
-            ("mode", Reply::text(if is_sentinel { "sentinel" } else { "standalone" })),
-            ("role", Reply::text(if is_ready { "master" } else { "replica" })),
+            ("mode", Reply::text(if self.is_sentinel { "sentinel" } else { "standalone" })),
+            ("role", Reply::text(if self.cluster.is_ready() { "master" } else { "replica" })),
             ("modules", Reply::Array(Vec::new())),
         ];
         Reply::named(pairs)
-    }
-
-    pub(crate) fn address(&self) -> SocketAddr {
-        self.address
     }
 }

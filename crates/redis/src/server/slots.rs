@@ -64,9 +64,7 @@ pub(crate) fn cluster(words: &[Bytes], cluster: &Cluster, route: &ClientRoute) -
             let slots = Reply::Array(vec![Reply::Integer(0), Reply::Integer((SLOTS - 1).into())]);
             let nodes =
                 members(cluster, route)?.into_iter().enumerate().map(|(index, member)| shard(index, member));
-            let nodes = Reply::Array(nodes.collect());
-            let shard = vec![(Reply::text("slots"), slots), (Reply::text("nodes"), nodes)];
-            Ok(Reply::Array(vec![Reply::Map(shard)]))
+            Ok(Reply::Array(vec![Reply::named([("slots", slots), ("nodes", Reply::Array(nodes.collect()))])]))
         }
         [_] if named("NODES") => Ok(Reply::text(nodes(&members(cluster, route)?))),
         [_] if named("INFO") => {
@@ -101,7 +99,7 @@ fn shard(index: usize, member: Member) -> Reply {
         ("replication-offset", Reply::Integer(0)),
         ("health", Reply::text("online")),
     ];
-    Reply::Map(fields.into_iter().map(|(name, value)| (Reply::text(name), value)).collect())
+    Reply::named(fields)
 }
 
 /// The lines of `CLUSTER NODES`.
