@@ -52,22 +52,6 @@ impl TimeFormat {
     }
 }
 
-pub(super) fn expire(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    set_expiry(draft, words, TimeFormat::Seconds, "expire")
-}
-
-pub(super) fn pexpire(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    set_expiry(draft, words, TimeFormat::Milliseconds, "pexpire")
-}
-
-pub(super) fn expire_at(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    set_expiry(draft, words, TimeFormat::UnixSeconds, "expireat")
-}
-
-pub(super) fn pexpire_at(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    set_expiry(draft, words, TimeFormat::UnixMilliseconds, "pexpireat")
-}
-
 /// The conditions of `EXPIRE` and similar commands.
 #[derive(Default)]
 pub(super) struct ExpiryCondition {
@@ -118,7 +102,8 @@ impl ExpiryCondition {
     }
 }
 
-fn set_expiry(draft: &mut Draft, words: &[Bytes], format: TimeFormat, command: &str) -> Outcome {
+/// `EXPIRE` and its forms.
+pub(super) fn expire(draft: &mut Draft, words: &[Bytes], format: TimeFormat, command: &str) -> Outcome {
     let (key, condition) = (&words[0], ExpiryCondition::parse(&words[2..])?);
     let now_ms = i64::try_from(draft.now_ms()).unwrap_or(i64::MAX);
     let refused = || Refusal::invalid_expiry(command);
@@ -162,32 +147,13 @@ pub(super) fn persist(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     Ok(Reply::bool(remove_expiry(draft, &words[0])))
 }
 
-pub(super) fn ttl(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    expiry_reply(draft, &words[0], |ms, _| (ms + 500) / 1000)
-}
-
-pub(super) fn pttl(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    expiry_reply(draft, &words[0], |ms, _| ms)
-}
-
-pub(super) fn expire_time(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    expiry_reply(draft, &words[0], |ms, now_ms| (now_ms + ms + 500) / 1000)
-}
-
-pub(super) fn pexpire_time(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    expiry_reply(draft, &words[0], |ms, now_ms| now_ms + ms)
-}
-
-/// Replies with `convert(remaining_ms, now_ms)`, with -1 if the key never expires, or with -2 if it is absent.
-fn expiry_reply(draft: &mut Draft, key: &Bytes, convert: impl Fn(u64, u64) -> u64) -> Outcome {
-    let number = match draft.expires(key) {
-        None => -2,
-        Some(expires) => match draft.remaining_ms(expires) {
-            None => -1,
-            Some(ms) => i64::try_from(convert(ms, draft.now_ms())).unwrap_or(i64::MAX),
-        },
-    };
-    Ok(Reply::Integer(number))
+/// `TTL` and its forms. Replies with the rounded time, with -1 if the key never expires, or with -2 if it is absent.
+pub(super) fn time(draft: &mut Draft, words: &[Bytes], format: TimeFormat) -> Outcome {
+    let Some(expires) = draft.expires(&words[0]) else { return Ok(Reply::Integer(-2)) };
+    let Some(remaining_ms) = draft.remaining_ms(expires) else { return Ok(Reply::Integer(-1)) };
+    let ms = if format.is_absolute() { draft.now_ms() + remaining_ms } else { remaining_ms };
+    let unit_ms = format.in_ms(1).map_or(1, i64::unsigned_abs);
+    Ok(Reply::unsigned((ms + unit_ms / 2) / unit_ms))
 }
 
 /// The expiry option of `SET` or `GETEX`.

@@ -72,12 +72,8 @@ pub(super) fn copy(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     Ok(Reply::Integer(1))
 }
 
-pub(super) fn publish(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    draft.publish_to(&TopicKind::Channel.named(words[0].clone()), &words[1]).map(Reply::count)
-}
-
-pub(super) fn publish_to_shard(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    draft.publish_to(&TopicKind::Shard.named(words[0].clone()), &words[1]).map(Reply::count)
+pub(super) fn publish(draft: &mut Draft, words: &[Bytes], kind: TopicKind) -> Outcome {
+    draft.publish_to(&kind.named(words[0].clone()), &words[1]).map(Reply::count)
 }
 
 /// `MEMORY USAGE`: about the bytes of a key and its data, which are on disk.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::definition::Outcome;
-use super::expiry::{ExpiryOption, expire_and_notify, remove_expiry};
+use super::expiry::{ExpiryOption, TimeFormat, expire_and_notify, remove_expiry};
 use super::words::{bulk, is, number};
 use crate::collection::Type;
 use crate::decimal::{self, SumError};
@@ -121,20 +121,8 @@ pub(super) fn set_new(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     Ok(Reply::bool(is_new))
 }
 
-pub(super) fn set_ex(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    set_expiring(draft, words, super::expiry::TimeFormat::Seconds, "setex")
-}
-
-pub(super) fn pset_ex(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    set_expiring(draft, words, super::expiry::TimeFormat::Milliseconds, "psetex")
-}
-
-fn set_expiring(
-    draft: &mut Draft,
-    words: &[Bytes],
-    format: super::expiry::TimeFormat,
-    command: &str,
-) -> Outcome {
+/// `SETEX` and `PSETEX`.
+pub(super) fn set_ex(draft: &mut Draft, words: &[Bytes], format: TimeFormat, command: &str) -> Outcome {
     let expires = format.parse_expiry(&words[1], command)?;
     set_and_notify(draft, &words[0], string(&words[2])?, expires);
     Ok(OK)
@@ -198,14 +186,6 @@ pub(super) fn set_range(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     Ok(Reply::count(length))
 }
 
-pub(super) fn incr(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    add(draft, &words[0], 1)
-}
-
-pub(super) fn decr(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    add(draft, &words[0], -1)
-}
-
 pub(super) fn incr_by(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     add(draft, &words[0], number(&words[1])?)
 }
@@ -215,7 +195,7 @@ pub(super) fn decr_by(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     add(draft, &words[0], amount.ok_or(Refusal("ERR decrement would overflow".into()))?)
 }
 
-fn add(draft: &mut Draft, key: &Bytes, amount: i64) -> Outcome {
+pub(super) fn add(draft: &mut Draft, key: &Bytes, amount: i64) -> Outcome {
     let before = draft.string(key)?.map_or(Ok(0), |digits| integer(&digits).ok_or(NOT_AN_INTEGER))?;
     let sum = before.checked_add(amount).ok_or(OVERFLOW)?;
     replace(draft, key, sum.to_string().into(), "incrby");
