@@ -1,27 +1,20 @@
 //! Exact sums of decimal numbers: 0.1 + 0.2 is 0.3.
 
+use crate::refusal::{NOT_FINITE, Refusal};
+
 /// Sums are exact with up to `PLACES` digits after the decimal point, and `DIGITS` digits before it.
 const PLACES: usize = 17;
 const ONE: i128 = 10_i128.pow(17);
 const DIGITS: u32 = 20;
 
-/// Why there is no sum.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SumError {
-    /// One of the arguments is not a number.
-    NotANumber,
-    /// The sum is too large, or one of the arguments is infinite.
-    NotFinite,
-}
-
-/// Returns the sum as text.
-pub(crate) fn sum(one: &[u8], other: &[u8]) -> Result<String, SumError> {
+/// Returns the sum as text. Fails with `wrong` if an argument is not a number.
+pub(crate) fn sum(one: &[u8], other: &[u8], wrong: Refusal) -> Result<String, Refusal> {
     if let (Some(one), Some(other)) = (exact(one), exact(other)) {
         return Ok(format_units(one + other));
     }
-    let sum = inexact(one)? + inexact(other)?;
+    let sum = inexact(one).zip(inexact(other)).map(|(one, other)| one + other).ok_or(wrong)?;
     if !sum.is_finite() {
-        return Err(SumError::NotFinite);
+        return Err(NOT_FINITE);
     }
     Ok(without_zeros(format!("{sum:.PLACES$}")))
 }
@@ -47,9 +40,9 @@ fn exact(text: &[u8]) -> Option<i128> {
     fits.then_some(if negative { -units } else { units })
 }
 
-fn inexact(text: &[u8]) -> Result<f64, SumError> {
+fn inexact(text: &[u8]) -> Option<f64> {
     let number = std::str::from_utf8(text).ok().and_then(|text| text.parse::<f64>().ok());
-    number.filter(|number| !number.is_nan()).ok_or(SumError::NotANumber)
+    number.filter(|number| !number.is_nan())
 }
 
 fn format_units(units: i128) -> String {
@@ -65,9 +58,11 @@ fn without_zeros(text: String) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::refusal::NOT_A_FLOAT;
 
     #[test]
     fn sums_of_decimals_are_exact() {
+        let sum = |one: &[u8], other: &[u8]| sum(one, other, NOT_A_FLOAT);
         let cases = [
             ("3", "1.5", "4.5"),
             ("0.1", "0.2", "0.3"),
@@ -84,9 +79,9 @@ mod tests {
             assert_eq!(sum(one.as_bytes(), other.as_bytes()).as_deref(), Ok(expected), "{one} + {other}");
         }
         for none in ["", " 1", "1 ", "a", "nan", "1.2.3"] {
-            assert_eq!(sum(none.as_bytes(), b"1"), Err(SumError::NotANumber), "{none:?}");
+            assert_eq!(sum(none.as_bytes(), b"1"), Err(NOT_A_FLOAT), "{none:?}");
         }
-        assert_eq!(sum(b"1", b"inf"), Err(SumError::NotFinite));
-        assert_eq!(sum(b"1e308", b"1e308"), Err(SumError::NotFinite));
+        assert_eq!(sum(b"1", b"inf"), Err(NOT_FINITE));
+        assert_eq!(sum(b"1e308", b"1e308"), Err(NOT_FINITE));
     }
 }

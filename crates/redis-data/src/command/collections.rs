@@ -27,38 +27,34 @@ pub(super) const OUT_OF_RANGE: Refusal = Refusal::new("ERR value is out of range
 
 pub(super) type Elements = Vec<(Bytes, Bytes)>;
 
-/// Collects elements, unless they are too many for one reply.
+/// Collects parts, unless they are too many for one reply.
+pub(super) fn collect_within<T>(
+    limit: ReplyLimit,
+    parts: impl Iterator<Item = T>,
+    bytes_of: impl Fn(&T) -> usize,
+) -> Result<Vec<T>, Refusal> {
+    let mut bytes = 0;
+    let check = |part| {
+        bytes += bytes_of(&part);
+        limit.admit(bytes).map(|()| part)
+    };
+    parts.map(check).collect()
+}
+
+/// See [`collect_within`].
 pub(super) fn collect(
     limit: ReplyLimit,
     elements: impl Iterator<Item = (Bytes, Bytes)>,
 ) -> Result<Elements, Refusal> {
-    let mut bytes = 0;
-    let check = |(name, value): (Bytes, Bytes)| {
-        bytes += ELEMENT_BYTES + name.len() + value.len();
-        limit.admit(bytes).map(|()| (name, value))
-    };
-    elements.map(check).collect()
+    collect_within(limit, elements, |(name, value)| ELEMENT_BYTES + name.len() + value.len())
 }
 
-/// Like [`collect`], for the items of a list.
-pub(super) fn collect_items(
-    limit: ReplyLimit,
-    items: impl Iterator<Item = Bytes>,
-) -> Result<Vec<Bytes>, Refusal> {
-    Ok(collect(limit, items.map(|item| (item, Bytes::new())))?.into_iter().map(|(item, _)| item).collect())
-}
-
-/// Like [`collect`], for the parts of a reply.
+/// See [`collect_within`].
 pub(super) fn collect_replies(
     limit: ReplyLimit,
     replies: impl Iterator<Item = Reply>,
 ) -> Result<Vec<Reply>, Refusal> {
-    let mut bytes = 0;
-    let check = |reply: Reply| {
-        bytes += reply.bytes();
-        limit.admit(bytes).map(|()| reply)
-    };
-    replies.map(check).collect()
+    collect_within(limit, replies, Reply::bytes)
 }
 
 /// Parses the arguments of `LMPOP` and `ZMPOP`: the keys, the end to pop from, and the number of elements.

@@ -100,26 +100,12 @@ impl ConnectionCommand {
 
     /// Whether it fails while the server is not ready: it uses the map, or is a health check.
     pub fn needs_ready_server(self) -> bool {
-        matches!(
-            self,
-            Self::DbSize
-                | Self::Eval
-                | Self::EvalReadOnly
-                | Self::EvalSha
-                | Self::EvalShaReadOnly
-                | Self::FlushAll
-                | Self::FlushDb
-                | Self::Keys
-                | Self::Ping
-                | Self::PSubscribe
-                | Self::PubSub
-                | Self::RandomKey
-                | Self::Scan
-                | Self::SSubscribe
-                | Self::Subscribe
-                | Self::Wait
-                | Self::WaitAof
-                | Self::Watch
-        )
+        self.is_script()
+            || self.is_listing()
+            || matches!(self, Self::Subscribe | Self::PSubscribe | Self::SSubscribe | Self::PubSub)
+            || matches!(
+                self,
+                Self::FlushAll | Self::FlushDb | Self::Ping | Self::Wait | Self::WaitAof | Self::Watch
+            )
     }
 }

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use super::budget::Budget;
-use super::collections::{at_least, collect_items};
+use super::collections::{ELEMENT_BYTES, at_least, collect_within};
 use super::definition::Outcome;
 use super::words::{bulk, is, number, wrong_number};
 use crate::draft::Draft;
@@ -158,7 +158,8 @@ pub(super) fn set(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 pub(super) fn range(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let (first, last) = (number(&words[1])?, number(&words[2])?);
     let (limit, list) = (draft.reply_limit(), draft.list(&words[0])?);
-    collect_items(limit, list.range(indexes(first, last, list.len()), false)).map(items_reply)
+    let items = list.range(indexes(first, last, list.len()), false);
+    collect_within(limit, items, |item| ELEMENT_BYTES + item.len()).map(items_reply)
 }
 
 pub(super) fn trim(draft: &mut Draft, words: &[Bytes]) -> Outcome {

@@ -6,10 +6,10 @@ use super::definition::Outcome;
 use super::expiry::{ExpiryOption, TimeFormat, expire_and_notify, remove_expiry};
 use super::words::{bulk, is, number};
 use crate::collection::Type;
-use crate::decimal::{self, SumError};
+use crate::decimal;
 use crate::draft::{Draft, Expires};
 use crate::notification::Class;
-use crate::refusal::{NOT_A_FLOAT, NOT_AN_INTEGER, NOT_FINITE, OFFSET, OVERFLOW, RESERVED, Refusal, SYNTAX};
+use crate::refusal::{NOT_A_FLOAT, NOT_AN_INTEGER, OFFSET, OVERFLOW, RESERVED, Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
 use crate::request::integer;
 
@@ -211,8 +211,6 @@ pub(super) fn incr_by_float(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 
 /// Adds to a decimal number. Returns the error `wrong` if `before` is not a number.
 pub(super) fn sum(before: &[u8], amount: &[u8], wrong: Refusal) -> Result<String, Refusal> {
-    decimal::sum(b"0", amount)
-        .map_err(|error| if error == SumError::NotFinite { NOT_FINITE } else { NOT_A_FLOAT })?;
-    decimal::sum(before, amount)
-        .map_err(|error| if error == SumError::NotFinite { NOT_FINITE } else { wrong })
+    decimal::sum(b"0", amount, NOT_A_FLOAT)?;
+    decimal::sum(before, amount, wrong)
 }

@@ -32,6 +32,14 @@ pub(super) fn shown(word: &[u8]) -> String {
     String::from_utf8_lossy(word).chars().take(CHARS_MAX).collect()
 }
 
+/// For a subcommand that is unknown, or does not take these arguments.
+pub(super) fn invalid_subcommand(command: &str, word: &[u8]) -> Refusal {
+    let name = shown(word);
+    let reason =
+        format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try {command} HELP.");
+    Refusal(reason.into())
+}
+
 pub fn unknown_subcommand(command: &str, word: &[u8]) -> Refusal {
     Refusal(format!("ERR unknown subcommand '{}'. Try {command} HELP.", shown(word)).into())
 }

@@ -7,7 +7,7 @@ use crate::collection::{Group, Pending, STREAM_NAME_BYTES_MAX, Stream, StreamId}
 use crate::command::collections::collect_replies;
 use crate::command::definition::Outcome;
 use crate::command::help::help;
-use crate::command::words::{is, number, shown, unknown_subcommand, wrong_number};
+use crate::command::words::{invalid_subcommand, is, number, shown, unknown_subcommand, wrong_number};
 use crate::draft::Draft;
 use crate::limits::ReplyLimit;
 use crate::notification::Class;
@@ -151,15 +151,7 @@ fn parse_options(words: &[Bytes], creates: bool) -> Result<(bool, Option<u64>), 
                 .ok();
                 rest
             }
-            _ => {
-                let name = shown(&words[0]);
-                return Err(Refusal(
-                    format!(
-                        "ERR unknown subcommand or wrong number of arguments for '{name}'. Try XGROUP HELP."
-                    )
-                    .into(),
-                ));
-            }
+            _ => return Err(invalid_subcommand("XGROUP", &words[0])),
         };
     }
 }
@@ -171,14 +163,12 @@ fn delete_consumer(
     consumer: &Bytes,
     event: &'static str,
 ) -> Outcome {
-    let found = change_group(draft, key, name, |stream, group| Ok(stream.consumer(group, consumer)))?;
-    let Some(found) = found else { return Ok(Reply::Integer(0)) };
-    change_group(draft, key, name, |stream, group| {
-        stream.delete_consumer(group, &found);
-        Ok(())
+    let deleted = change_group(draft, key, name, |stream, group| {
+        Ok(stream.consumer(group, consumer).inspect(|found| stream.delete_consumer(group, found)))
     })?;
+    let Some(deleted) = deleted else { return Ok(Reply::Integer(0)) };
     draft.notify(Class::Stream, event, key);
-    Ok(Reply::count(found.pending))
+    Ok(Reply::count(deleted.pending))
 }
 
 pub(in crate::command) fn acknowledge(draft: &mut Draft, words: &[Bytes]) -> Outcome {

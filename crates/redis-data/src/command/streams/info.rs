@@ -10,10 +10,10 @@ use crate::collection::{Consumer, Group, Pending, Stream, StreamId};
 use crate::command::collections::collect_replies;
 use crate::command::definition::Outcome;
 use crate::command::help::help;
-use crate::command::words::{is, number, shown, unknown_subcommand, wrong_number};
+use crate::command::words::{invalid_subcommand, is, number, unknown_subcommand, wrong_number};
 use crate::draft::Draft;
 use crate::limits::ReplyLimit;
-use crate::refusal::{NO_SUCH_KEY, Refusal};
+use crate::refusal::NO_SUCH_KEY;
 use crate::reply::Reply;
 
 const ALL: RangeInclusive<StreamId> = 0..=StreamId::MAX;
@@ -52,13 +52,7 @@ pub(in crate::command) fn info(draft: &mut Draft, words: &[Bytes]) -> Outcome {
             let count = usize::try_from(number(count)?).unwrap_or(LISTED);
             in_full(limit, stream, if count == 0 { usize::MAX } else { count })
         }
-        _ => {
-            let name = shown(&words[0]);
-            Err(Refusal(
-                format!("ERR unknown subcommand or wrong number of arguments for '{name}'. Try XINFO HELP.")
-                    .into(),
-            ))
-        }
+        _ => Err(invalid_subcommand("XINFO", &words[0])),
     }
 }
 
