@@ -209,7 +209,7 @@ impl Limits {
 
 /// The maximum size of a reply, which is in memory as a whole.
 #[derive(Clone, Copy, Debug)]
-pub struct ReplyLimit(usize);
+pub struct ReplyLimit(pub(crate) usize);
 
 impl ReplyLimit {
     /// Like [`Self::check`], for each element while a command collects them. It also claims their memory.

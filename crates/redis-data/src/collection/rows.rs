@@ -45,16 +45,6 @@ pub(crate) enum Encoded {
     },
 }
 
-impl Encoded {
-    /// The value of the key and, if it has rows, their changes.
-    pub(crate) fn into_parts(self) -> (Bytes, Option<ElementChanges>) {
-        match self {
-            Self::Value(value) => (value, None),
-            Self::Rows { value, changes, .. } => (value, Some(changes)),
-        }
-    }
-}
-
 #[derive(Default)]
 pub(super) struct Rows {
     stored: Option<(Arc<dyn Source>, ElementsId)>,

@@ -2,46 +2,30 @@
 
 use std::io::{self, ErrorKind};
 
-use crate::limits::ReplyLimit;
 use crate::memory::meter;
 
 /// The working memory is claimed in steps of this size.
 const STEP_BYTES: usize = 64 << 10;
 
 pub(super) struct Budget {
-    limit: Limit,
+    bytes_max: usize,
     spent_bytes: usize,
     claimed_bytes: usize,
 }
 
-enum Limit {
-    None,
-    Bytes(usize),
-    Reply(ReplyLimit),
-}
-
 impl Budget {
     /// For files, which the command line reads and writes.
-    pub(super) const UNLIMITED: Self = Self { limit: Limit::None, spent_bytes: 0, claimed_bytes: usize::MAX };
+    pub(super) const UNLIMITED: Self =
+        Self { bytes_max: usize::MAX, spent_bytes: 0, claimed_bytes: usize::MAX };
 
-    /// For what a command decodes. The bytes also come from the working memory.
+    /// For what a command decodes or replies. The bytes also come from the working memory.
     pub(super) fn of_bytes(bytes_max: usize) -> Self {
-        Self { limit: Limit::Bytes(bytes_max), spent_bytes: 0, claimed_bytes: 0 }
-    }
-
-    /// Like [`Self::of_bytes`], for a reply.
-    pub(super) fn of_reply(limit: ReplyLimit) -> Self {
-        Self { limit: Limit::Reply(limit), ..Self::of_bytes(0) }
+        Self { bytes_max, spent_bytes: 0, claimed_bytes: 0 }
     }
 
     /// Fails with [`ErrorKind::OutOfMemory`] unless so many bytes are left.
     pub(super) fn check(&self, bytes: usize) -> io::Result<()> {
-        let total = self.spent_bytes.saturating_add(bytes);
-        let fits = match self.limit {
-            Limit::None => true,
-            Limit::Bytes(bytes_max) => total <= bytes_max,
-            Limit::Reply(limit) => limit.check(total).is_ok(),
-        };
+        let fits = self.spent_bytes.saturating_add(bytes) <= self.bytes_max;
         if fits { Ok(()) } else { Err(ErrorKind::OutOfMemory.into()) }
     }
 

@@ -3,64 +3,56 @@
 use bytes::Bytes;
 use raftmap_state::ElementChanges;
 
-use super::value::{StreamValue, Value};
+use super::value::{GroupValue, StreamValue, Value};
 use crate::codec::LENGTH_BYTES;
 use crate::collection::{
-    Collection, Kind, List, Pending, STREAM_NAME_BYTES_MAX, Stream, Structure, Type, encode_score,
+    Collection, Encoded, Kind, List, STREAM_NAME_BYTES_MAX, Stream, Structure, Type, encode_score,
 };
 use crate::memory::meter;
 
 impl Value {
     /// The name that `TYPE` returns for it.
     pub fn type_name(&self) -> &'static str {
-        self.kind().name()
-    }
-
-    fn kind(&self) -> Type {
-        match self {
+        let kind = match self {
             Self::String(_) => Type::String,
             Self::Hash(_) => Type::Collection(Kind::Hash),
             Self::Set(_) => Type::Collection(Kind::Set),
             Self::SortedSet(_) => Type::Collection(Kind::SortedSet),
             Self::List(_) => Type::List,
             Self::Stream(_) => Type::Stream,
-        }
+        };
+        kind.name()
     }
 
-    /// The number of its elements, and their bytes.
-    pub(crate) fn size(&self) -> (usize, usize) {
-        let sizes: Box<dyn Iterator<Item = usize>> = match self {
-            Self::String(value) => return (1, value.len()),
+    /// The sizes of its elements. Of a stream, these are its entries and all names in its groups.
+    fn sizes(&self) -> Box<dyn Iterator<Item = usize> + '_> {
+        match self {
+            Self::String(value) => Box::new(std::iter::once(value.len())),
             Self::Hash(fields) => Box::new(fields.iter().map(|(field, value, _)| field.len() + value.len())),
             Self::Set(all) | Self::List(all) => Box::new(all.iter().map(Bytes::len)),
             Self::SortedSet(members) => Box::new(members.iter().map(|(member, _)| member.len())),
             Self::Stream(StreamValue { entries, groups, .. }) => {
                 let of_entries = entries.iter().map(|(_, words)| words.iter().map(Bytes::len).sum());
-                let of_groups = groups.iter().flat_map(|group| {
-                    let owners = group.pending.iter().map(|pending| &pending.consumer);
-                    group.consumers.iter().map(|it| &it.name).chain(owners).chain([&group.name])
-                });
+                let of_groups = groups.iter().flat_map(GroupValue::names);
                 Box::new(of_entries.chain(of_groups.map(Bytes::len)))
             }
-        };
-        sizes.fold((0, 0), |(elements, bytes), size| (elements + 1, size.saturating_add(bytes)))
+        }
+    }
+
+    /// The number of its elements, and their bytes.
+    pub(crate) fn size(&self) -> (usize, usize) {
+        self.sizes().fold((0, 0), |(elements, bytes), size| (elements + 1, size.saturating_add(bytes)))
     }
 
     /// The size of its largest part that is stored as one value.
     pub fn largest_bytes(&self) -> usize {
-        let sizes: Box<dyn Iterator<Item = usize>> = match self {
+        let entry_bytes = |fields: &[Bytes]| fields.iter().map(|word| LENGTH_BYTES + word.len()).sum();
+        let largest = match self {
             Self::String(value) => return value.len(),
-            Self::Hash(fields) => Box::new(fields.iter().map(|(field, value, _)| field.len() + value.len())),
-            Self::Set(all) | Self::List(all) => Box::new(all.iter().map(Bytes::len)),
-            Self::SortedSet(members) => Box::new(members.iter().map(|(member, _)| member.len())),
-            Self::Stream(stream) => Box::new(
-                stream
-                    .entries
-                    .iter()
-                    .map(|(_, fields)| fields.iter().map(|word| LENGTH_BYTES + word.len()).sum()),
-            ),
+            Self::Stream(stream) => stream.entries.iter().map(|(_, fields)| entry_bytes(fields)).max(),
+            _ => self.sizes().max(),
         };
-        sizes.max().map_or(0, |bytes| LENGTH_BYTES + bytes)
+        largest.map_or(0, |bytes| LENGTH_BYTES + bytes)
     }
 
     /// The value of its key and, if it has rows, the changes that set all of them.
@@ -70,7 +62,10 @@ impl Value {
     pub fn encode(self) -> Result<(Bytes, Option<ElementChanges>), &'static str> {
         Ok(match self {
             Self::String(value) => (value, None),
-            value => value.into_structure()?.encode().into_parts(),
+            value => match value.into_structure()?.encode() {
+                Encoded::Value(value) => (value, None),
+                Encoded::Rows { value, changes, .. } => (value, Some(changes)),
+            },
         })
     }
 
@@ -127,15 +122,7 @@ fn stream_of(value: StreamValue) -> Result<Stream, &'static str> {
     let (last_id, added) = (value.last_id.max(stream.head().last_id), value.added.max(stream.head().added));
     stream.set_ids(last_id, value.max_deleted_id, added).map_err(|_| DAMAGED)?;
     for given in while_memory_lasts(value.groups) {
-        let owners = given.pending.iter().map(|pending| &pending.consumer);
-        if given
-            .consumers
-            .iter()
-            .map(|it| &it.name)
-            .chain(owners)
-            .chain([&given.name])
-            .any(|name| name.len() > STREAM_NAME_BYTES_MAX)
-        {
+        if given.names().any(|name| name.len() > STREAM_NAME_BYTES_MAX) {
             return Err("with a group or consumer whose name is too long");
         }
         let mut group = stream.create_group(given.name, given.last_id, given.read);
@@ -145,15 +132,7 @@ fn stream_of(value: StreamValue) -> Result<Stream, &'static str> {
             if stream.consumer(&group, &it.consumer).is_none() {
                 stream.see_consumer(&mut group, &it.consumer, it.delivered_ms, None);
             }
-            stream.deliver(
-                &mut group,
-                &Pending {
-                    id: it.id,
-                    consumer: it.consumer,
-                    delivered_ms: it.delivered_ms,
-                    deliveries: it.deliveries,
-                },
-            );
+            stream.deliver(&mut group, &it);
         }
         stream.save_group(&group);
     }

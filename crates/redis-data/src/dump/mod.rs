@@ -36,7 +36,7 @@ mod writer;
 pub use self::complete::is_complete;
 pub use self::error::DumpError;
 pub use self::reader::{Item, Reader, is_dump};
-pub use self::value::{ConsumerValue, GroupValue, PendingValue, StreamValue, Value};
+pub use self::value::{ConsumerValue, GroupValue, StreamValue, Value};
 pub use self::{
     checksum::CHECKSUM,
     copied_rows::CopiedRows,
@@ -48,6 +48,6 @@ pub use self::{
     writer::Written,
 };
 pub use crate::collection::saved_hash::SavedHash;
-pub use crate::collection::{StreamId, parse_stream_id};
+pub use crate::collection::{Pending as PendingValue, StreamId, parse_stream_id};
 pub use crate::notification::Flags;
 pub use crate::timers::{is_timer_of_key, timer_of};

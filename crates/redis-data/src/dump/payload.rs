@@ -35,7 +35,7 @@ pub(crate) enum Stored<'a> {
 
 /// `None` if nothing is left of the value at this time. Fails with [`ErrorKind::OutOfMemory`] above the limit.
 pub(crate) fn write(value: Stored<'_>, now_ms: u64, limit: ReplyLimit) -> io::Result<Option<Bytes>> {
-    let mut writer = Writer::new(Vec::new(), Budget::of_reply(limit), Target::default(), now_ms);
+    let mut writer = Writer::new(Vec::new(), Budget::of_bytes(limit.0), Target::default(), now_ms);
     match value {
         Stored::String(string) => writer.string_value(None, string)?,
         Stored::Structure(structure) => writer.structure(None, structure)?,

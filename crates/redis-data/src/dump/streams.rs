@@ -17,8 +17,8 @@ use bytes::Bytes;
 use super::error::{DumpError, Result, ensure};
 use super::input::{Input, parse};
 use super::packed::listpack;
-use super::value::{ConsumerValue, GroupValue, PendingValue, StreamValue};
-use crate::collection::StreamId;
+use super::value::{ConsumerValue, GroupValue, StreamValue};
+use crate::collection::{Pending, StreamId};
 
 /// How imports name the producers whose messages a stream remembers, to ignore their retries.
 pub const PRODUCERS: &str = "idempotent producers of streams";
@@ -122,7 +122,7 @@ fn group(input: &mut Input<impl BufRead>, version: u8, stream: &StreamValue) -> 
     };
     let mut pending = input.list(|input| {
         let (id, delivered_ms) = (raw_id(input)?, input.time_ms()?.unwrap_or(0));
-        Ok(PendingValue { id, consumer: Bytes::new(), delivered_ms, deliveries: input.number()? })
+        Ok(Pending { id, consumer: Bytes::new(), delivered_ms, deliveries: input.number()? })
     })?;
     ensure(pending.is_sorted_by(|a, b| a.id < b.id), "the pending entries of a stream are out of order")?;
     let mut is_claimed = vec![false; pending.len()];

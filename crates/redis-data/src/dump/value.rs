@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::collection::StreamId;
+use crate::collection::{Pending, StreamId};
 
 /// The whole value of a key.
 #[derive(Clone, Debug, PartialEq)]
@@ -48,7 +48,7 @@ pub struct GroupValue {
     /// Its consumers.
     pub consumers: Vec<ConsumerValue>,
     /// The entries that were delivered and not acknowledged.
-    pub pending: Vec<PendingValue>,
+    pub pending: Vec<Pending>,
 }
 
 /// A consumer. Times are in milliseconds since the Unix epoch.
@@ -62,15 +62,10 @@ pub struct ConsumerValue {
     pub active_ms: Option<u64>,
 }
 
-/// An entry that a consumer has not acknowledged.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct PendingValue {
-    /// Its ID.
-    pub id: StreamId,
-    /// The name of its consumer.
-    pub consumer: Bytes,
-    /// When it was last delivered, in milliseconds since the Unix epoch.
-    pub delivered_ms: u64,
-    /// How often it was delivered.
-    pub deliveries: u64,
+impl GroupValue {
+    /// Its own name, and those of its consumers and of the owners of its pending entries.
+    pub(super) fn names(&self) -> impl Iterator<Item = &Bytes> {
+        let owners = self.pending.iter().map(|pending| &pending.consumer);
+        self.consumers.iter().map(|it| &it.name).chain(owners).chain([&self.name])
+    }
 }

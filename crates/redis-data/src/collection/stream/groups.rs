@@ -44,12 +44,12 @@ pub(crate) struct Consumer {
 }
 
 /// An entry that was delivered and not acknowledged.
-#[derive(Clone)]
-pub(crate) struct Pending {
-    pub(crate) id: StreamId,
-    pub(crate) consumer: Bytes,
-    pub(crate) delivered_ms: u64,
-    pub(crate) deliveries: u64,
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pending {
+    pub id: StreamId,
+    pub consumer: Bytes,
+    pub delivered_ms: u64,
+    pub deliveries: u64,
 }
 
 fn known(number: u64) -> Option<u64> {

@@ -10,7 +10,8 @@ use raftmap_state::redis::header::{DeletedConsumer, Head, StreamRemovals};
 use raftmap_state::redis::kind::DUE_NOW;
 use raftmap_state::redis::row::ITEMS;
 
-pub(crate) use self::groups::{Consumer, Group, Pending};
+pub use self::groups::Pending;
+pub(crate) use self::groups::{Consumer, Group};
 use self::id::StreamId;
 use super::rows::{Encoded, REMOVED_MAX, Rows, Stored, after};
 use crate::codec::{encode_all, take_all};
