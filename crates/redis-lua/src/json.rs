@@ -8,7 +8,7 @@ use raftmap_redis_data::number::general;
 
 use super::budget;
 use super::json_decode::decode;
-use super::json_settings::{InvalidNumbers, JsonSettings, functions};
+use super::json_settings::{InvalidNumbers, JsonSettings, add_setters};
 use super::tables::{build, table};
 
 /// A text is escaped in parts of this size, because that can make it six times as long.
@@ -33,9 +33,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         decode(lua, &text.as_bytes(), &of_decode.borrow())
     })?;
     let library = table(lua, [("encode", encode), ("decode", decode)])?;
-    for (name, function) in functions(lua, &settings)? {
-        library.raw_set(name, function)?;
-    }
+    add_setters(lua, &library, &settings)?;
     library.raw_set("null", Value::NULL)?;
     Ok(library)
 }

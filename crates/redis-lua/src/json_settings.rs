@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::rc::Rc;
 
-use mlua::{Function, Lua, MultiValue, Table, Value};
+use mlua::{Lua, MultiValue, Table, Value, Variadic};
 
 /// The default and the upper limit of the nesting depth.
 const DEPTH_MAX: usize = 1000;
@@ -138,17 +138,17 @@ const SETTERS: [(&str, Setter); 8] = [
     }),
 ];
 
-pub(super) fn functions(
+pub(super) fn add_setters(
     lua: &Lua,
+    library: &Table,
     settings: &Rc<RefCell<JsonSettings>>,
-) -> mlua::Result<Vec<(&'static str, Function)>> {
-    let function = |(name, set): (&'static str, Setter)| {
+) -> mlua::Result<()> {
+    for (name, set) in SETTERS {
         let settings = Rc::clone(settings);
-        let function = lua.create_function(move |lua, arguments: MultiValue| {
-            let arguments: Vec<Value> = arguments.into_iter().collect();
+        let function = lua.create_function(move |lua, arguments: Variadic<Value>| {
             set(lua, &mut settings.borrow_mut(), &arguments).map(MultiValue::from_iter)
         })?;
-        Ok((name, function))
-    };
-    SETTERS.into_iter().map(function).collect()
+        library.raw_set(name, function)?;
+    }
+    Ok(())
 }

@@ -113,14 +113,8 @@ fn put_float(out: &mut ByteBuf, number: f64) {
     };
 }
 
-fn missing_bytes() -> mlua::Error {
-    mlua::Error::runtime("Missing bytes in input.")
-}
-
 fn bytes<'a>(rest: &mut &'a [u8], count: usize) -> mlua::Result<&'a [u8]> {
-    let (head, tail) = rest.split_at_checked(count).ok_or_else(missing_bytes)?;
-    *rest = tail;
-    Ok(head)
+    rest.split_off(..count).ok_or_else(|| mlua::Error::runtime("Missing bytes in input."))
 }
 
 /// Reads a big-endian number of 1, 2, 4 or 8 bytes.

@@ -13,11 +13,7 @@ const DEPTH_MAX: usize = 100;
 
 /// Converts a reply as in protocol version 2, or in version 3 after `redis.setresp(3)`.
 pub(super) fn from_reply(lua: &Lua, reply: &Reply, version: Version) -> mlua::Result<Value> {
-    let one = |name, text: &str| {
-        let table = lua.create_table()?;
-        table.raw_set(name, text)?;
-        Ok(Value::Table(table))
-    };
+    let one = |name, text: &str| lua.create_table_from([(name, text)]).map(Value::Table);
     let all = |replies: &mut dyn Iterator<Item = &Reply>| {
         Ok(Value::Table(sequence(lua, replies.map(|reply| from_reply(lua, reply, version)))?))
     };
@@ -51,12 +47,11 @@ pub(super) fn from_reply(lua: &Lua, reply: &Reply, version: Version) -> mlua::Re
             all(&mut replies.iter())
         }
         Reply::Map(pairs) | Reply::Keyed(pairs) if version == Version::Three => {
-            let (whole, map) = (lua.create_table()?, lua.create_table()?);
+            let map = lua.create_table()?;
             for (key, value) in pairs {
                 map.raw_set(from_reply(lua, key, version)?, from_reply(lua, value, version)?)?;
             }
-            whole.raw_set("map", map)?;
-            Ok(Value::Table(whole))
+            Ok(Value::Table(lua.create_table_from([("map", map)])?))
         }
         Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Keyed(pairs) => {
             all(&mut pairs.iter().flat_map(|(key, value)| [key, value]))
