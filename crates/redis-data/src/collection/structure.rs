@@ -125,8 +125,8 @@ impl Structure {
     pub(crate) fn take_is_changed(&mut self) -> bool {
         match self {
             Self::Collection(collection) => std::mem::take(&mut collection.is_changed),
-            Self::List(list) => list.take_is_changed(),
-            Self::Stream(stream) => stream.take_is_changed(),
+            Self::List(list) => std::mem::take(&mut list.is_changed),
+            Self::Stream(stream) => std::mem::take(&mut stream.is_changed),
         }
     }
 

@@ -38,12 +38,6 @@ struct Set {
 /// The ranks of a draft's sets. Those that it has not changed have their revisions.
 pub struct DraftRanks(pub(super) Vec<((usize, Bytes), Option<Revision>, Ranks)>);
 
-impl Default for KeptRanks {
-    fn default() -> Self {
-        Self::new(Self::FULL_BYTES)
-    }
-}
-
 impl KeptRanks {
     /// The size with ample memory.
     pub const FULL_BYTES: usize = 64 << 20;

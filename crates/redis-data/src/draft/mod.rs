@@ -50,7 +50,7 @@ pub use self::uncommitted::Uncommitted;
 use self::uncommitted::{Stacked, place_of};
 use crate::collection::Type;
 use crate::limits::{Limits, Size};
-use crate::memory::{memory_of_rows, meter};
+use crate::memory::meter;
 use crate::refusal::{Refusal, WRONG_TYPE};
 use crate::source::Source;
 use crate::topic::Audience;
@@ -500,13 +500,6 @@ impl Draft {
             self.note_change(key);
         }
         exists
-    }
-
-    /// Publishes a message when the draft is committed.
-    pub(crate) fn publish(&mut self, channel: Bytes, message: Bytes) {
-        self.tally.published_bytes += channel.len() + message.len();
-        meter::add_change(memory_of_rows(1, channel.len() + message.len()));
-        self.messages.push(PublishEntry { key: channel, value: message });
     }
 
     /// Returns whether a key is still in this state. The draft then depends on that.

@@ -32,11 +32,6 @@ impl Draft {
     /// Like [`Self::notify`], for the removal of elements. If they were the last ones, the event `del` follows.
     pub(crate) fn notify_removal(&mut self, class: Class, event: &'static str, key: &Bytes) {
         self.notify(class, event, key);
-        self.notify_if_emptied(key);
-    }
-
-    /// Records the event `del` if a key that had elements is gone.
-    pub(crate) fn notify_if_emptied(&mut self, key: &Bytes) {
         if self.notifies(Class::Generic) && !self.exists(key) {
             self.record("del", key);
         }

@@ -117,9 +117,4 @@ impl Draft {
     pub fn take_changes(&mut self) -> Option<Changes> {
         self.changes.take()
     }
-
-    #[cfg(test)]
-    pub(crate) fn take_transaction(&mut self) -> Option<raftmap_state::Txn> {
-        self.pack().0.map(|txn| txn.unpack())
-    }
 }

@@ -20,8 +20,8 @@ use crate::refusal::{Refusal, WRONG_TYPE};
 
 pub struct List {
     form: Form,
-    /// Whether an item has changed since [`Self::take_is_changed`].
-    is_changed: bool,
+    /// Whether an item has changed since [`super::Structure::take_is_changed`].
+    pub(super) is_changed: bool,
 }
 
 enum Form {
@@ -87,10 +87,6 @@ impl List {
         if let Form::Large(runs) = &mut self.form {
             runs.sweep();
         }
-    }
-
-    pub(super) fn take_is_changed(&mut self) -> bool {
-        std::mem::take(&mut self.is_changed)
     }
 
     #[expect(clippy::len_without_is_empty, reason = "no other crate asks that")]

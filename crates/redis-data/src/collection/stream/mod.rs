@@ -35,8 +35,8 @@ pub(crate) struct Stream {
     head: Head,
     pub(super) rows: Rows,
     deleted: Vec<DeletedConsumer>,
-    /// Whether it has changed since [`Self::take_is_changed`].
-    is_changed: bool,
+    /// Whether it has changed since [`super::Structure::take_is_changed`].
+    pub(super) is_changed: bool,
 }
 
 fn row(id: StreamId) -> Bytes {
@@ -84,10 +84,6 @@ impl Stream {
             deleted: self.deleted.clone(),
             is_changed: false,
         })
-    }
-
-    pub(super) fn take_is_changed(&mut self) -> bool {
-        std::mem::take(&mut self.is_changed)
     }
 
     pub(crate) fn head(&self) -> Head {

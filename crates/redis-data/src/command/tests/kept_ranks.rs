@@ -16,7 +16,7 @@ impl Database {
 
 /// The set `z` has the members 0 to 999, with those scores.
 fn with_busy_set() -> (Database, Arc<KeptRanks>) {
-    let (mut database, kept) = (Database::new(), Arc::default());
+    let (mut database, kept) = (Database::new(), Arc::new(KeptRanks::new(KeptRanks::FULL_BYTES)));
     database.run(&format!("ZADD z {}", words(500, |nth| format!("{nth} {nth}"))));
     database.run_in_lane(&kept, &format!("ZADD z {}", words(500, |nth| format!("{0} {0}", 500 + nth))));
     (database, kept)
@@ -24,7 +24,7 @@ fn with_busy_set() -> (Database, Arc<KeptRanks>) {
 
 #[test]
 fn a_command_that_changes_nothing_leaves_them_right() {
-    let (mut database, kept) = (Database::with_long_keys(), Arc::default());
+    let (mut database, kept) = (Database::with_long_keys(), Arc::new(KeptRanks::new(KeptRanks::FULL_BYTES)));
     let busy = format!("ZADD z {}", words(50, |nth| format!("20000 m{nth}")));
     for line in [&busy, "ZREMRANGEBYSCORE z 0 4999", "ZADD z XX 5 500", "ZADD z 30000 last"] {
         database.run_in_lane(&kept, line);

@@ -67,6 +67,12 @@ fn words(count: usize, each: impl Fn(usize) -> String) -> String {
     (0..count).map(each).collect::<Vec<_>>().join(" ")
 }
 
+impl Draft {
+    fn take_transaction(&mut self) -> Option<Txn> {
+        self.pack().0.map(|txn| txn.unpack())
+    }
+}
+
 impl Database {
     fn new() -> Self {
         let mut database = Self(StateMachine::open(MemoryEngine::new(), GroupId::DEFAULT).unwrap());
