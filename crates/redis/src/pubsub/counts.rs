@@ -32,7 +32,7 @@ impl Counts {
 
     /// The databases whose keyspace notifications have subscribers.
     pub(super) fn databases(&self) -> DatabaseSet {
-        locked(&self.0).coverage().databases()
+        locked(&self.0).databases()
     }
 
     pub(super) fn names(&self, kind: TopicKind) -> Vec<Bytes> {

@@ -4,7 +4,7 @@
 //! | module | task |
 //! |---|---|
 //! | `topic_map` | finds the topics that match a channel |
-//! | `setting`, `recorded`, `coverage` | which [keyspace notifications](raftmap_redis_data::notification) are selected, and which databases have subscribers |
+//! | `setting`, `recorded` | which [keyspace notifications](raftmap_redis_data::notification) are selected, and which databases have subscribers |
 //! | `subscribers` | decides which connections of this server get a change |
 //! | `queue` | the messages that wait for a connection |
 //! | `broker` | connects the subscribers to the node |
@@ -15,7 +15,6 @@
 
 mod broker;
 mod counts;
-mod coverage;
 mod queue;
 mod recorded;
 mod report;

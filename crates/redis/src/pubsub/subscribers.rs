@@ -44,7 +44,7 @@ impl Subscribers {
     /// The databases whose keyspace notifications have subscribers, if `setting` selects any.
     pub(super) fn databases(&self, setting: Flags) -> DatabaseSet {
         let is_on = setting.has_keyspace_channels() || setting.has_keyevent_channels();
-        if is_on { self.topics.coverage().databases() } else { DatabaseSet::default() }
+        if is_on { self.topics.databases() } else { DatabaseSet::default() }
     }
 
     /// Adds a subscription that the connection does not have.

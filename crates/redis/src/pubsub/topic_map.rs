@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use bytes::Bytes;
 use raftmap_redis_data::glob::{matches, prefix};
+use raftmap_redis_data::notification::DatabaseSet;
+use raftmap_redis_data::source::DATABASES;
 use raftmap_redis_data::topic::{Topic, TopicKind};
-
-use super::coverage::Coverage;
 
 #[derive(Default)]
 pub(super) struct TopicMap<V> {
     by_kind: [HashMap<Topic, V>; 3],
     /// The patterns, by the length of their literal prefix and then by that prefix.
     patterns: BTreeMap<usize, HashMap<Bytes, HashSet<Topic>>>,
-    coverage: Coverage,
+    /// For each database, the number of topics that can match its keyspace notifications.
+    coverage: [usize; DATABASES],
 }
 
 impl<V: Default> TopicMap<V> {
@@ -25,8 +26,9 @@ impl<V: Default> TopicMap<V> {
         self.by_kind.iter().flatten()
     }
 
-    pub(super) fn coverage(&self) -> &Coverage {
-        &self.coverage
+    /// The databases whose keyspace notifications some topic can match.
+    pub(super) fn databases(&self) -> DatabaseSet {
+        DatabaseSet::of(|database| self.coverage[database] > 0)
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -40,7 +42,7 @@ impl<V: Default> TopicMap<V> {
     /// The value of a topic, which is added if it is missing.
     pub(super) fn entry(&mut self, topic: &Topic) -> &mut V {
         self.by_kind[topic.kind as usize].entry(topic.clone()).or_insert_with(|| {
-            self.coverage.add(topic);
+            DatabaseSet::of_topic(topic).iter().for_each(|database| self.coverage[database] += 1);
             if topic.kind == TopicKind::Pattern {
                 let prefix = Bytes::copy_from_slice(prefix(&topic.name));
                 self.patterns
@@ -56,7 +58,7 @@ impl<V: Default> TopicMap<V> {
 
     pub(super) fn remove(&mut self, topic: &Topic) {
         if self.by_kind[topic.kind as usize].remove(topic).is_some() {
-            self.coverage.remove(topic);
+            DatabaseSet::of_topic(topic).iter().for_each(|database| self.coverage[database] -= 1);
         }
         let prefix = prefix(&topic.name);
         let Some(by_prefix) = self.patterns.get_mut(&prefix.len()) else { return };
