@@ -126,11 +126,9 @@ impl<F: Fn(&str) -> Result<String, VarError>> Variables<F> {
     }
 
     fn token(&self) -> Result<Option<String>, String> {
-        // Tokens are ASCII, so this also reads the UTF-16 that PowerShell writes.
-        let ascii =
-            |bytes: Vec<u8>| bytes.into_iter().filter(|it| (1..128).contains(it)).map(char::from).collect();
         let text = match self.path("RAFTMAP_TOKEN_FILE")? {
-            Some(path) => Some(ascii(read(&path, None)?)),
+            // A byte-order mark selects the UTF-16 that PowerShell writes.
+            Some(path) => Some(encoding_rs::UTF_8.decode(&read(&path, None)?).0.into_owned()),
             None => self.get("RAFTMAP_TOKEN")?,
         };
         // In the output of `raftmap token`, instructions follow the token.
@@ -215,8 +213,11 @@ mod tests {
         for name in ["ca.pem", "app.pem", "app.key", "node-1.key"] {
             fs::write(folder.path().join(name), name).unwrap();
         }
-        let utf16: Vec<u8> = "\u{feff}secret\r\nAdd this".encode_utf16().flat_map(u16::to_le_bytes).collect();
-        fs::write(folder.path().join("token"), utf16).unwrap();
+        let token = "\u{feff}secret\r\nAdd this";
+        let utf16 = |bytes: fn(u16) -> [u8; 2]| token.encode_utf16().flat_map(bytes).collect::<Vec<_>>();
+        fs::write(folder.path().join("token"), utf16(u16::to_le_bytes)).unwrap();
+        fs::write(folder.path().join("big-endian"), utf16(u16::to_be_bytes)).unwrap();
+        fs::write(folder.path().join("utf-8"), token).unwrap();
         folder
     }
 
@@ -233,6 +234,8 @@ mod tests {
             ("CERTS=DIR|AS=app", Some("app.key"), None),
             ("CA=DIR/ca.pem|CERT=DIR/app.pem|KEY=DIR/node-1.key", Some("node-1.key"), None),
             ("CERTS=DIR|TOKEN_FILE=DIR/token", None, Some("secret")),
+            ("CERTS=DIR|TOKEN_FILE=DIR/big-endian", None, Some("secret")),
+            ("CERTS=DIR|TOKEN_FILE=DIR/utf-8", None, Some("secret")),
             ("CERTS=DIR|TOKEN=secret\n", None, Some("secret")),
         ] {
             let found = settings(folder.path(), &format!("ENDPOINTS=a:1|{variables}")).unwrap();
