@@ -1,8 +1,8 @@
 //! A client from the environment variables that the command `raftmap` uses.
 
 use std::collections::HashMap;
-use std::env::{self, VarError};
-use std::ffi::OsStr;
+use std::env;
+use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::path::{Path, PathBuf};
@@ -47,15 +47,8 @@ impl Client {
     /// If a variable is missing or invalid, or no server responds in time.
     pub async fn from_env() -> Result<Self, EnvError> {
         // A copy, because the program may change its variables later, for another client.
-        let copy: HashMap<_, _> =
-            env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"RAFTMAP_")).collect();
-        let variables = Variables(move |name: &str| {
-            copy.get(OsStr::new(name))
-                .ok_or(VarError::NotPresent)?
-                .clone()
-                .into_string()
-                .map_err(VarError::NotUnicode)
-        });
+        let copy = env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"RAFTMAP_"));
+        let variables = Variables(copy.collect());
         let Settings { endpoints, security, timeout, map } =
             variables.settings().map_err(EnvError::Variable)?;
         // A pipe can be read only once.
@@ -80,15 +73,12 @@ struct Settings {
     map: String,
 }
 
-struct Variables<F: Fn(&str) -> Result<String, VarError>>(F);
+struct Variables(HashMap<OsString, OsString>);
 
-impl<F: Fn(&str) -> Result<String, VarError>> Variables<F> {
+impl Variables {
     fn get(&self, name: &str) -> Result<Option<String>, String> {
-        match self.0(name) {
-            Ok(text) => Ok(Some(text)),
-            Err(VarError::NotPresent) => Ok(None),
-            Err(VarError::NotUnicode(_)) => Err(format!("{name} is not valid UTF-8")),
-        }
+        let text = self.0.get(OsStr::new(name)).cloned().map(OsString::into_string);
+        text.transpose().map_err(|_| format!("{name} is not valid UTF-8"))
     }
 
     fn path(&self, name: &str) -> Result<Option<PathBuf>, String> {
@@ -200,12 +190,10 @@ mod tests {
 
     fn settings(folder: &Path, variables: &str) -> Result<Settings, String> {
         let variables = variables.replace("DIR", folder.to_str().unwrap());
-        let find = |name: &str| {
-            let start = format!("{}=", name.strip_prefix("RAFTMAP_").unwrap());
-            let value = variables.split('|').find_map(|variable| variable.strip_prefix(&start));
-            value.map(str::to_owned).ok_or(VarError::NotPresent)
-        };
-        Variables(find).settings()
+        let pairs = variables.split('|').filter_map(|variable| variable.split_once('='));
+        // Reversed, so that the first value of a name counts.
+        let pairs = pairs.rev().map(|(name, value)| (format!("RAFTMAP_{name}").into(), value.into()));
+        Variables(pairs.collect()).settings()
     }
 
     fn folder() -> tempfile::TempDir {
