@@ -6,16 +6,16 @@ use std::time::Instant as StdInstant;
 
 use buffa::{Message, MessageField};
 use bytes::Bytes;
+use connectrpc::Spec;
+use futures::TryFutureExt;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    self, AddMemberRequest, BackupRequest, BackupResponse, ChangeEtcdRequest, ChangeEtcdResponse,
-    CommitRequest, CountRequest, CountResponse, ImportEtcdRequest, MapKeys, MapsRequest, MapsResponse,
-    MembersRequest, MembersResponse, MultiCommitRequest, MultiCommitResponse, MultiGetRequest,
-    MultiGetResponse, OpenSessionRequest, OpenSessionResponse, RangeCommitRequest, RangeGetRequest,
-    RangeGetResponse, RemoveMemberRequest, ScanRequest, ScanResponse, SessionTag, SettingsRequest,
-    SettingsResponse, StatusRequest, StatusResponse, SummaryRequest, SummaryResponse, SwapEtcdRequest,
-    TimeRequest, WatchRequest, WatchResponse,
+    self, AddMemberRequest, BackupRequest, BackupResponse, ChangeEtcdRequest, CommitRequest, CountRequest,
+    CountResponse, ImportEtcdRequest, MapKeys, MapsRequest, MembersRequest, MembersResponse,
+    MultiCommitRequest, MultiCommitResponse, MultiGetRequest, OpenSessionRequest, RangeCommitRequest,
+    RangeGetRequest, RemoveMemberRequest, ScanRequest, ScanResponse, SessionTag, SettingsRequest,
+    StatusRequest, SummaryRequest, SwapEtcdRequest, TimeRequest, WatchRequest, WatchResponse,
 };
 use tokio::time::Instant;
 
@@ -44,6 +44,44 @@ pub(crate) trait Call: Sync {
         service: &'a dyn LocalService,
         deadline: StdInstant,
     ) -> LocalAnswer<'a, Self::Response>;
+}
+
+/// A request that is a gRPC call of its own.
+pub(crate) trait Unary: Message {
+    type Response: Message + 'static;
+    const METHOD: Spec;
+    /// See [`Call::FAILURE_IS_HARMLESS`].
+    const FAILURE_IS_HARMLESS: bool;
+    /// Whether the response has entries, so that the call can time out just because they are large.
+    const READS_KEYS: bool = false;
+    const IN_PROCESS: InProcess<Self>;
+}
+
+/// Passes a request to the server in this process, with its deadline.
+type InProcess<U> = fn(&dyn LocalService, U, StdInstant) -> LocalAnswer<'_, <U as Unary>::Response>;
+
+impl<U: Unary> Call for U {
+    type Response = U::Response;
+
+    const FAILURE_IS_HARMLESS: bool = <U as Unary>::FAILURE_IS_HARMLESS;
+
+    async fn over_network(&self, link: &Link, until: Instant) -> Result<U::Response, Failed> {
+        let response = link.unary(U::METHOD, self, until).await;
+        if U::READS_KEYS { response.map_err(Failed::of_read) } else { response }
+    }
+
+    fn in_process<'a>(
+        &self,
+        service: &'a dyn LocalService,
+        deadline: StdInstant,
+    ) -> LocalAnswer<'a, U::Response> {
+        U::IN_PROCESS(service, self.clone(), deadline)
+    }
+}
+
+/// The response of a local call that returns nothing.
+fn empty<M: Message + 'static>(answer: LocalAnswer<'_, ()>) -> LocalAnswer<'_, M> {
+    Box::pin(answer.map_ok(|()| M::default()))
 }
 
 /// A call that a session applies once.
@@ -135,40 +173,19 @@ impl Write for Request {
     }
 }
 
-impl Call for MultiGetRequest {
-    type Response = MultiGetResponse;
-
+impl Unary for MultiGetRequest {
+    type Response = v1::MultiGetResponse;
+    const METHOD: Spec = v1::TRANSACTIONS_GET_SPEC;
     const FAILURE_IS_HARMLESS: bool = true;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<MultiGetResponse, Failed> {
-        link.unary(v1::TRANSACTIONS_GET_SPEC, self, until).await.map_err(Failed::of_read)
-    }
-
-    fn in_process<'a>(
-        &self,
-        service: &'a dyn LocalService,
-        deadline: StdInstant,
-    ) -> LocalAnswer<'a, MultiGetResponse> {
-        service.get_from_maps(self.clone(), deadline)
-    }
+    const READS_KEYS: bool = true;
+    const IN_PROCESS: InProcess<Self> = LocalService::get_from_maps;
 }
 
-impl Call for MultiCommitRequest {
+impl Unary for MultiCommitRequest {
     type Response = MultiCommitResponse;
-
+    const METHOD: Spec = v1::TRANSACTIONS_COMMIT_SPEC;
     const FAILURE_IS_HARMLESS: bool = false;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<MultiCommitResponse, Failed> {
-        link.unary(v1::TRANSACTIONS_COMMIT_SPEC, self, until).await
-    }
-
-    fn in_process<'a>(
-        &self,
-        service: &'a dyn LocalService,
-        deadline: StdInstant,
-    ) -> LocalAnswer<'a, MultiCommitResponse> {
-        service.commit_to_maps(self.clone(), deadline)
-    }
+    const IN_PROCESS: InProcess<Self> = LocalService::commit_to_maps;
 }
 
 impl Write for MultiCommitRequest {
@@ -185,40 +202,19 @@ impl Write for MultiCommitRequest {
     }
 }
 
-impl Call for RangeGetRequest {
-    type Response = RangeGetResponse;
-
+impl Unary for RangeGetRequest {
+    type Response = v1::RangeGetResponse;
+    const METHOD: Spec = v1::RANGE_TRANSACTIONS_GET_SPEC;
     const FAILURE_IS_HARMLESS: bool = true;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<RangeGetResponse, Failed> {
-        link.unary(v1::RANGE_TRANSACTIONS_GET_SPEC, self, until).await.map_err(Failed::of_read)
-    }
-
-    fn in_process<'a>(
-        &self,
-        service: &'a dyn LocalService,
-        deadline: StdInstant,
-    ) -> LocalAnswer<'a, RangeGetResponse> {
-        service.get_with_ranges(self.clone(), deadline)
-    }
+    const READS_KEYS: bool = true;
+    const IN_PROCESS: InProcess<Self> = LocalService::get_with_ranges;
 }
 
-impl Call for RangeCommitRequest {
+impl Unary for RangeCommitRequest {
     type Response = MultiCommitResponse;
-
+    const METHOD: Spec = v1::RANGE_TRANSACTIONS_COMMIT_SPEC;
     const FAILURE_IS_HARMLESS: bool = false;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<MultiCommitResponse, Failed> {
-        link.unary(v1::RANGE_TRANSACTIONS_COMMIT_SPEC, self, until).await
-    }
-
-    fn in_process<'a>(
-        &self,
-        service: &'a dyn LocalService,
-        deadline: StdInstant,
-    ) -> LocalAnswer<'a, MultiCommitResponse> {
-        service.commit_with_ranges(self.clone(), deadline)
-    }
+    const IN_PROCESS: InProcess<Self> = LocalService::commit_with_ranges;
 }
 
 impl Write for RangeCommitRequest {
@@ -235,143 +231,76 @@ impl Write for RangeCommitRequest {
     }
 }
 
-impl Call for OpenSessionRequest {
-    type Response = OpenSessionResponse;
-
+impl Unary for OpenSessionRequest {
+    type Response = v1::OpenSessionResponse;
+    const METHOD: Spec = v1::MAP_OPEN_SESSION_SPEC;
     /// A session that was opened by a failed attempt is harmless: it expires unused.
     const FAILURE_IS_HARMLESS: bool = true;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<OpenSessionResponse, Failed> {
-        link.unary(v1::MAP_OPEN_SESSION_SPEC, self, until).await
-    }
-
-    fn in_process<'a>(
-        &self,
-        service: &'a dyn LocalService,
-        deadline: StdInstant,
-    ) -> LocalAnswer<'a, OpenSessionResponse> {
-        service.open_session(self.clone(), deadline)
-    }
+    const IN_PROCESS: InProcess<Self> = LocalService::open_session;
 }
 
-impl Call for MapsRequest {
-    type Response = MapsResponse;
-
+impl Unary for MapsRequest {
+    type Response = v1::MapsResponse;
+    const METHOD: Spec = v1::MAP_MAPS_SPEC;
     const FAILURE_IS_HARMLESS: bool = true;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<MapsResponse, Failed> {
-        link.unary(v1::MAP_MAPS_SPEC, self, until).await
-    }
-
-    fn in_process<'a>(
-        &self,
-        service: &'a dyn LocalService,
-        deadline: StdInstant,
-    ) -> LocalAnswer<'a, MapsResponse> {
-        service.maps(self.clone(), deadline)
-    }
+    const IN_PROCESS: InProcess<Self> = LocalService::maps;
 }
 
-impl Call for ImportEtcdRequest {
-    type Response = ();
-
+impl Unary for ImportEtcdRequest {
+    type Response = v1::ImportEtcdResponse;
+    const METHOD: Spec = v1::MAP_IMPORT_ETCD_SPEC;
     const FAILURE_IS_HARMLESS: bool = false;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<(), Failed> {
-        link.unary::<v1::ImportEtcdResponse>(v1::MAP_IMPORT_ETCD_SPEC, self, until).await.map(drop)
-    }
-
-    fn in_process<'a>(&self, service: &'a dyn LocalService, deadline: StdInstant) -> LocalAnswer<'a, ()> {
-        service.import_etcd(self.clone(), deadline)
-    }
+    const IN_PROCESS: InProcess<Self> =
+        |service, request, deadline| empty(service.import_etcd(request, deadline));
 }
 
-impl Call for CommitRequest {
-    /// Whether the conditions held.
-    type Response = bool;
-
+impl Unary for CommitRequest {
+    type Response = v1::CommitResponse;
+    const METHOD: Spec = v1::LARGE_KEYS_COMMIT_SPEC;
     const FAILURE_IS_HARMLESS: bool = false;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<bool, Failed> {
-        Ok(link.unary::<v1::CommitResponse>(v1::LARGE_KEYS_COMMIT_SPEC, self, until).await?.succeeded)
-    }
-
-    fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, bool> {
-        unsupported("imports need the client port")
-    }
+    const IN_PROCESS: InProcess<Self> = |_, _, _| unsupported("imports need the client port");
 }
 
-impl Call for ChangeEtcdRequest {
-    type Response = ChangeEtcdResponse;
-
+impl Unary for ChangeEtcdRequest {
+    type Response = v1::ChangeEtcdResponse;
+    const METHOD: Spec = v1::CONTENTS_CHANGE_ETCD_SPEC;
     const FAILURE_IS_HARMLESS: bool = false;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<ChangeEtcdResponse, Failed> {
-        link.unary(v1::CONTENTS_CHANGE_ETCD_SPEC, self, until).await
-    }
-
-    fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, ChangeEtcdResponse> {
-        unsupported("changes of the map etcd need a port")
-    }
+    const IN_PROCESS: InProcess<Self> = |_, _, _| unsupported("changes of the map etcd need a port");
 }
 
-impl Call for SummaryRequest {
-    type Response = SummaryResponse;
-
+impl Unary for SummaryRequest {
+    type Response = v1::SummaryResponse;
+    const METHOD: Spec = v1::CONTENTS_SUMMARY_SPEC;
     const FAILURE_IS_HARMLESS: bool = true;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<SummaryResponse, Failed> {
-        link.unary(v1::CONTENTS_SUMMARY_SPEC, self, until).await
-    }
-
-    fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, SummaryResponse> {
-        unsupported("a summary needs the client port")
-    }
+    const IN_PROCESS: InProcess<Self> = |_, _, _| unsupported("a summary needs the client port");
 }
 
-impl Call for SettingsRequest {
-    type Response = SettingsResponse;
-
+impl Unary for SettingsRequest {
+    type Response = v1::SettingsResponse;
+    const METHOD: Spec = v1::CONTENTS_SETTINGS_SPEC;
     const FAILURE_IS_HARMLESS: bool = false;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<SettingsResponse, Failed> {
-        link.unary(v1::CONTENTS_SETTINGS_SPEC, self, until).await
-    }
-
-    fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, SettingsResponse> {
-        unsupported("the settings need the client port")
-    }
+    const IN_PROCESS: InProcess<Self> = |_, _, _| unsupported("the settings need the client port");
 }
 
-impl Call for TimeRequest {
-    type Response = u64;
-
+impl Unary for TimeRequest {
+    type Response = v1::TimeResponse;
+    const METHOD: Spec = v1::REVERT_TIME_SPEC;
     const FAILURE_IS_HARMLESS: bool = true;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<u64, Failed> {
-        Ok(link.unary::<v1::TimeResponse>(v1::REVERT_TIME_SPEC, self, until).await?.cluster_time_ms)
-    }
-
-    fn in_process<'a>(&self, service: &'a dyn LocalService, deadline: StdInstant) -> LocalAnswer<'a, u64> {
+    const IN_PROCESS: InProcess<Self> = |service, _, deadline| {
         // The response to a read of any key contains the time.
         let maps = vec![MapKeys { map: String::new(), keys: vec![Bytes::from_static(&[0])] }];
         let got = service.get_from_maps(MultiGetRequest { maps, ..MultiGetRequest::default() }, deadline);
-        Box::pin(async { Ok(got.await?.cluster_time_ms) })
-    }
+        Box::pin(
+            got.map_ok(|got| v1::TimeResponse { cluster_time_ms: got.cluster_time_ms, ..Default::default() }),
+        )
+    };
 }
 
-impl Call for SwapEtcdRequest {
-    type Response = bool;
-
+impl Unary for SwapEtcdRequest {
+    type Response = v1::SwapEtcdResponse;
+    const METHOD: Spec = v1::REVERT_SWAP_ETCD_SPEC;
     const FAILURE_IS_HARMLESS: bool = false;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<bool, Failed> {
-        Ok(link.unary::<v1::SwapEtcdResponse>(v1::REVERT_SWAP_ETCD_SPEC, self, until).await?.succeeded)
-    }
-
-    fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, bool> {
-        unsupported("a revert needs the client port")
-    }
+    const IN_PROCESS: InProcess<Self> = |_, _, _| unsupported("a revert needs the client port");
 }
 
 impl Call for MembersRequest {
@@ -394,50 +323,27 @@ impl Call for MembersRequest {
     }
 }
 
-impl Call for StatusRequest {
-    type Response = StatusResponse;
-
+impl Unary for StatusRequest {
+    type Response = v1::StatusResponse;
+    const METHOD: Spec = v1::CLUSTER_STATUS_SPEC;
     const FAILURE_IS_HARMLESS: bool = true;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<StatusResponse, Failed> {
-        link.unary(v1::CLUSTER_STATUS_SPEC, self, until).await
-    }
-
-    fn in_process<'a>(
-        &self,
-        service: &'a dyn LocalService,
-        deadline: StdInstant,
-    ) -> LocalAnswer<'a, StatusResponse> {
-        service.status(self.clone(), deadline)
-    }
+    const IN_PROCESS: InProcess<Self> = LocalService::status;
 }
 
-impl Call for AddMemberRequest {
-    type Response = ();
-
+impl Unary for AddMemberRequest {
+    type Response = v1::AddMemberResponse;
+    const METHOD: Spec = v1::CLUSTER_ADD_MEMBER_SPEC;
     const FAILURE_IS_HARMLESS: bool = false;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<(), Failed> {
-        link.unary::<v1::AddMemberResponse>(v1::CLUSTER_ADD_MEMBER_SPEC, self, until).await.map(drop)
-    }
-
-    fn in_process<'a>(&self, service: &'a dyn LocalService, deadline: StdInstant) -> LocalAnswer<'a, ()> {
-        service.add_member(self.clone(), deadline)
-    }
+    const IN_PROCESS: InProcess<Self> =
+        |service, request, deadline| empty(service.add_member(request, deadline));
 }
 
-impl Call for RemoveMemberRequest {
-    type Response = ();
-
+impl Unary for RemoveMemberRequest {
+    type Response = v1::RemoveMemberResponse;
+    const METHOD: Spec = v1::CLUSTER_REMOVE_MEMBER_SPEC;
     const FAILURE_IS_HARMLESS: bool = false;
-
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<(), Failed> {
-        link.unary::<v1::RemoveMemberResponse>(v1::CLUSTER_REMOVE_MEMBER_SPEC, self, until).await.map(drop)
-    }
-
-    fn in_process<'a>(&self, service: &'a dyn LocalService, deadline: StdInstant) -> LocalAnswer<'a, ()> {
-        service.remove_member(self.clone(), deadline)
-    }
+    const IN_PROCESS: InProcess<Self> =
+        |service, request, deadline| empty(service.remove_member(request, deadline));
 }
 
 /// `Ranges/Read`: a scan whose pages are requested as its reader needs them.

@@ -56,7 +56,7 @@ impl Client {
             replaces: replaces.unwrap_or_default(),
             ..v1::AddMemberRequest::default()
         };
-        self.call(request).await
+        self.call(request).await.map(drop)
     }
 
     /// Removes a member. Returns once the member has been removed. Its ID cannot be used again. The caller needs an
@@ -65,7 +65,7 @@ impl Client {
     /// # Errors
     /// Like [`Self::add_member`].
     pub async fn remove_member(&self, id: u64) -> Result<(), Error> {
-        self.call(v1::RemoveMemberRequest { id, ..v1::RemoveMemberRequest::default() }).await
+        self.call(v1::RemoveMemberRequest { id, ..v1::RemoveMemberRequest::default() }).await.map(drop)
     }
 
     /// Returns the members as a message of the protocol.

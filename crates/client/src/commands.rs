@@ -41,13 +41,13 @@ impl Client {
 
     /// Calls `Revert/Time`.
     pub async fn cluster_time_ms(&self) -> Result<u64, Error> {
-        self.call(TimeRequest::default()).await
+        Ok(self.call(TimeRequest::default()).await?.cluster_time_ms)
     }
 
     /// Calls `Revert/SwapEtcd`. It has no session, so a retry of a swap that has succeeded returns `false`.
     pub async fn swap_etcd(&self, request: SwapEtcdRequest) -> Result<bool, Error> {
         let bytes = bytes_of(&request.changes);
-        self.call_with_size(request, bytes).await
+        Ok(self.call_with_size(request, bytes).await?.succeeded)
     }
 }
 

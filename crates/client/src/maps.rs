@@ -49,6 +49,6 @@ impl Client {
     /// Like any write: [`Error::NotApplied`] or [`Error::OutcomeUnknown`].
     pub async fn import_etcd(&self, part: v1::ImportEtcdRequest) -> Result<(), Error> {
         let bytes = part.entries.iter().map(|entry| entry.key.len() + entry.value.len()).sum();
-        self.call_with_size(part, bytes).await
+        self.call_with_size(part, bytes).await.map(drop)
     }
 }

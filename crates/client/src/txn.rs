@@ -255,7 +255,8 @@ impl Txn<'_> {
     #[doc(hidden)]
     pub async fn commit_large(self, bytes: usize) -> Result<bool, Error> {
         let TxnRequest { request_id, conditions, then, map, .. } = self.request;
-        self.client.call_with_size(v1::CommitRequest { request_id, conditions, then, map }, bytes).await
+        let request = v1::CommitRequest { request_id, conditions, then, map };
+        Ok(self.client.call_with_size(request, bytes).await?.succeeded)
     }
 
     /// Waits until all conditions hold, for at most `wait`, which is added to the timeout. If they did not hold in that

@@ -191,8 +191,8 @@ impl Updater {
             return true;
         }
         match self.client.call_within(TimeRequest::default(), self.client.timeouts(None).attempt).await {
-            Ok(time_ms) => {
-                self.copy().set_clock(time_ms);
+            Ok(time) => {
+                self.copy().set_clock(time.cluster_time_ms);
                 true
             }
             Err(_) => false,
