@@ -1,6 +1,5 @@
 //! Shared parts of all calls: each is a builder that runs when it is awaited.
 
-use std::future::Future;
 use std::pin::Pin;
 
 use crate::error::{Cause, Error};
@@ -23,6 +22,20 @@ pub(crate) fn unexpected_write_answer() -> Error {
 
 pub(crate) fn unexpected_read_answer() -> Error {
     Error::NotApplied(unexpected_answer())
+}
+
+/// Lets a call be awaited. That runs the given method, which returns this output or an [`Error`].
+macro_rules! into_future {
+    ($call:ident::$run:ident -> $output:ty) => {
+        impl<'a> IntoFuture for $call<'a> {
+            type Output = Result<$output, $crate::Error>;
+            type IntoFuture = $crate::Running<'a, $output>;
+
+            fn into_future(self) -> Self::IntoFuture {
+                Box::pin(self.$run())
+            }
+        }
+    };
 }
 
 /// The option that every call has.
@@ -66,4 +79,4 @@ macro_rules! previous_option {
     };
 }
 
-pub(crate) use {freshness_options, previous_option, timeout_option};
+pub(crate) use {freshness_options, into_future, previous_option, timeout_option};

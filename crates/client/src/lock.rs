@@ -10,7 +10,6 @@
 //!
 //! Locks need no leases, with which one missed renewal would delete all keys that share a lease.
 
-use std::future::IntoFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -21,7 +20,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::call::Running;
+use crate::call::into_future;
 use crate::client::Client;
 use crate::clock::Moment;
 use crate::error::{Cause, Error, quoted};
@@ -197,14 +196,7 @@ impl Drop for Attempt<'_> {
     }
 }
 
-impl<'a> IntoFuture for LockRequest<'a> {
-    type Output = Result<Lock, Error>;
-    type IntoFuture = Running<'a, Lock>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.acquire())
-    }
-}
+into_future!(LockRequest::acquire -> Lock);
 
 fn not_free(key: &Bytes, wait: Duration) -> Error {
     Error::NotApplied(Box::new(Cause {

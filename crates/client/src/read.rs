@@ -1,6 +1,5 @@
 //! Gets.
 
-use std::future::IntoFuture;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,7 +7,7 @@ use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{Consistency, GetRequest};
 
-use crate::call::{Running, freshness_options, timeout_option, unexpected_read_answer};
+use crate::call::{freshness_options, into_future, timeout_option, unexpected_read_answer};
 use crate::client::Client;
 use crate::entry::Entry;
 use crate::error::Error;
@@ -81,14 +80,7 @@ impl GetMany<'_> {
     }
 }
 
-impl<'a> IntoFuture for GetMany<'a> {
-    type Output = Result<Values, Error>;
-    type IntoFuture = Running<'a, Values>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
-    }
-}
+into_future!(GetMany::run -> Values);
 
 /// A get of one key. Await it to run it.
 #[must_use = "a call runs once it is awaited"]
@@ -110,11 +102,4 @@ impl Get<'_> {
     }
 }
 
-impl<'a> IntoFuture for Get<'a> {
-    type Output = Result<Option<Entry>, Error>;
-    type IntoFuture = Running<'a, Option<Entry>>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
-    }
-}
+into_future!(Get::run -> Option<Entry>);

@@ -1,6 +1,5 @@
 //! Scans: the entries of a key range, all at one revision, as pages or one by one.
 
-use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, ready};
@@ -12,7 +11,7 @@ use raftmap_proto::v1::failure::Code;
 use raftmap_proto::v1::{ScanRequest, ScanResponse};
 use tokio::sync::SemaphorePermit;
 
-use crate::call::{Running, freshness_options, timeout_option};
+use crate::call::{Running, freshness_options, into_future, timeout_option};
 use crate::calls::Read;
 use crate::client::Client;
 use crate::entry::Entry;
@@ -192,14 +191,7 @@ impl Rest {
     }
 }
 
-impl<'a> IntoFuture for Scan<'a> {
-    type Output = Result<Pages, Error>;
-    type IntoFuture = Running<'a, Pages>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.open())
-    }
-}
+into_future!(Scan::open -> Pages);
 
 /// Some entries of a scan, in scan order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -8,7 +8,6 @@
 //! the servers still keep three responses. Once write 1 ends, write 4 is sent with `acknowledged_below` = 4.
 
 use std::collections::VecDeque;
-use std::future::Future;
 use std::ops::Deref;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 

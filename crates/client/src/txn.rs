@@ -1,6 +1,5 @@
 //! Transactions, and compare-and-swap, which is a transaction with one condition.
 
-use std::future::IntoFuture;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,7 +11,7 @@ use raftmap_proto::v1::{
     condition, operation,
 };
 
-use crate::call::{Running, timeout_option, unexpected_write_answer};
+use crate::call::{into_future, timeout_option, unexpected_write_answer};
 use crate::client::Client;
 use crate::clock::Moment;
 use crate::entry::Entry;
@@ -346,14 +345,7 @@ fn answer(response: Response, branches: [usize; 2]) -> Result<TxnAnswer, Error> 
     Ok(TxnAnswer { revision: txn.revision, succeeded: txn.succeeded, results: results.collect() })
 }
 
-impl<'a> IntoFuture for Txn<'a> {
-    type Output = Result<TxnAnswer, Error>;
-    type IntoFuture = Running<'a, TxnAnswer>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
-    }
-}
+into_future!(Txn::run -> TxnAnswer);
 
 /// A compare-and-swap. Await it to run it.
 #[must_use = "a call runs once it is awaited"]
@@ -388,11 +380,4 @@ impl CompareAndSwap<'_> {
     }
 }
 
-impl<'a> IntoFuture for CompareAndSwap<'a> {
-    type Output = Result<Swap, Error>;
-    type IntoFuture = Running<'a, Swap>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
-    }
-}
+into_future!(CompareAndSwap::run -> Swap);

@@ -1,6 +1,5 @@
 //! Puts and deletes.
 
-use std::future::IntoFuture;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -8,7 +7,7 @@ use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{DeleteRequest, GetResult, PutEntry, PutRequest};
 
-use crate::call::{Running, previous_option, timeout_option, unexpected_write_answer};
+use crate::call::{into_future, previous_option, timeout_option, unexpected_write_answer};
 use crate::client::Client;
 use crate::entry::Entry;
 use crate::error::Error;
@@ -154,14 +153,7 @@ impl PutMany<'_> {
     }
 }
 
-impl<'a> IntoFuture for PutMany<'a> {
-    type Output = Result<WrittenMany, Error>;
-    type IntoFuture = Running<'a, WrittenMany>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
-    }
-}
+into_future!(PutMany::run -> WrittenMany);
 
 /// A put of one key. Await it to run it.
 #[must_use = "a call runs once it is awaited"]
@@ -195,14 +187,7 @@ impl Put<'_> {
     }
 }
 
-impl<'a> IntoFuture for Put<'a> {
-    type Output = Result<Written, Error>;
-    type IntoFuture = Running<'a, Written>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
-    }
-}
+into_future!(Put::run -> Written);
 
 /// A delete of several keys. Await it to run it.
 #[must_use = "a call runs once it is awaited"]
@@ -236,14 +221,7 @@ impl DeleteMany<'_> {
     }
 }
 
-impl<'a> IntoFuture for DeleteMany<'a> {
-    type Output = Result<DeletedMany, Error>;
-    type IntoFuture = Running<'a, DeletedMany>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
-    }
-}
+into_future!(DeleteMany::run -> DeletedMany);
 
 /// A delete of one key. Await it to run it.
 #[must_use = "a call runs once it is awaited"]
@@ -269,14 +247,7 @@ impl Delete<'_> {
     }
 }
 
-impl<'a> IntoFuture for Delete<'a> {
-    type Output = Result<Deleted, Error>;
-    type IntoFuture = Running<'a, Deleted>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.run())
-    }
-}
+into_future!(Delete::run -> Deleted);
 
 #[cfg(test)]
 mod tests {

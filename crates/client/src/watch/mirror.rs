@@ -1,7 +1,7 @@
 //! Mirrors: an up-to-date copy of some entries in the program's memory.
 
 use std::convert::Infallible;
-use std::future::{IntoFuture, poll_fn};
+use std::future::poll_fn;
 use std::sync::{Arc, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use super::interruption::OnInterruption;
 use super::mirrored::Mirrored;
 use super::{Changes, Watch, Watching};
-use crate::call::{Running, timeout_option};
+use crate::call::{into_future, timeout_option};
 use crate::client::Client;
 use crate::entry::Entry;
 use crate::error::{Cause, Error};
@@ -97,14 +97,7 @@ impl MirrorRequest<'_> {
     }
 }
 
-impl<'a> IntoFuture for MirrorRequest<'a> {
-    type Output = Result<Mirror, Error>;
-    type IntoFuture = Running<'a, Mirror>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.begin())
-    }
-}
+into_future!(MirrorRequest::begin -> Mirror);
 
 /// Waits for the next message of a watch, including those without changes.
 async fn next_message(watching: &mut Watching) -> Result<Changes, Error> {

@@ -8,7 +8,6 @@ mod mirror;
 mod mirrored;
 mod resume;
 
-use std::future::IntoFuture;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -24,7 +23,7 @@ use tokio::time::Instant;
 
 use self::interruption::{Interruption, OnInterruption};
 use self::resume::Resume;
-use crate::call::{Running, timeout_option};
+use crate::call::{into_future, timeout_option};
 use crate::client::Client;
 use crate::error::Error;
 use crate::messages::Messages;
@@ -171,14 +170,7 @@ impl Watch<'_> {
     }
 }
 
-impl<'a> IntoFuture for Watch<'a> {
-    type Output = Result<Watching, Error>;
-    type IntoFuture = Running<'a, Watching>;
-
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(self.begin())
-    }
-}
+into_future!(Watch::begin -> Watching);
 
 /// Forwards changes, and moves to another server whenever one fails. Returns the error once none of them can continue.
 async fn follow(
