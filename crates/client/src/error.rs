@@ -26,6 +26,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// An error that the client raises itself.
+    pub(crate) fn not_applied(code: Code, reason: impl Into<String>) -> Self {
+        Self::NotApplied(Box::new(Cause { reason: reason.into(), code: Some(code), ..Cause::default() }))
+    }
+
     /// Returns the cause.
     pub fn cause(&self) -> &Cause {
         match self {
@@ -61,29 +66,16 @@ pub struct Cause {
 
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let details = [
+            self.code.map(|code| format!("{code:?}")),
+            (!self.field.is_empty()).then(|| format!("field {}", self.field)),
+            (self.limit > 0).then(|| format!("limit {}", self.limit)),
+            (!self.server.is_empty()).then(|| format!("server {}", self.server)),
+            (self.attempts > 1).then(|| format!("{} attempts", self.attempts)),
+        ];
+        let details = details.into_iter().flatten().collect::<Vec<_>>().join(", ");
         f.write_str(&self.reason)?;
-        let mut separator = " (";
-        let mut part = |f: &mut fmt::Formatter<'_>, text: fmt::Arguments<'_>| {
-            let written = write!(f, "{separator}{text}");
-            separator = ", ";
-            written
-        };
-        if let Some(code) = self.code {
-            part(f, format_args!("{code:?}"))?;
-        }
-        if !self.field.is_empty() {
-            part(f, format_args!("field {}", self.field))?;
-        }
-        if self.limit > 0 {
-            part(f, format_args!("limit {}", self.limit))?;
-        }
-        if !self.server.is_empty() {
-            part(f, format_args!("server {}", self.server))?;
-        }
-        if self.attempts > 1 {
-            part(f, format_args!("{} attempts", self.attempts))?;
-        }
-        if separator == ", " { f.write_str(")") } else { Ok(()) }
+        if details.is_empty() { Ok(()) } else { write!(f, " ({details})") }
     }
 }
 

@@ -199,11 +199,7 @@ impl Drop for Attempt<'_> {
 into_future!(LockRequest::acquire -> Lock);
 
 fn not_free(key: &Bytes, wait: Duration) -> Error {
-    Error::NotApplied(Box::new(Cause {
-        reason: format!("\"{}\" was not free within {wait:?}", key.escape_ascii()),
-        code: Some(Code::DEADLINE),
-        ..Cause::default()
-    }))
+    Error::not_applied(Code::DEADLINE, format!("\"{}\" was not free within {wait:?}", key.escape_ascii()))
 }
 
 /// The identity and lease time of an acquired lock, which the lock shares with its renewal task.

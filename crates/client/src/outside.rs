@@ -5,7 +5,7 @@
 
 use raftmap_proto::v1::failure::Code;
 
-use crate::error::{Cause, Error};
+use crate::error::Error;
 
 tokio::task_local! {
     static RUNNING: Option<Closure>;
@@ -58,8 +58,7 @@ pub(crate) fn check(client: usize) -> Result<(), Error> {
     let reason = "the closure of an update or a transaction calls the client directly, so the call would not be part \
                   of the commit: use `tx` in `Client::transaction`, or wrap the call in `outside_transaction(...)` if \
                   it is meant to run at each attempt";
-    let cause = Cause { reason: reason.to_owned(), code: Some(Code::INVALID), ..Cause::default() };
-    Err(Error::NotApplied(Box::new(cause)))
+    Err(Error::not_applied(Code::INVALID, reason))
 }
 
 #[cfg(test)]

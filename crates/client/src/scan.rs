@@ -124,12 +124,7 @@ impl Scan<'_> {
     /// another server, because it is not yet bound to one server's snapshot.
     async fn open(self) -> Result<Pages, Error> {
         if self.resumes && self.request.elements {
-            let reason = "a scan with elements cannot resume".to_owned();
-            return Err(Error::NotApplied(Box::new(Cause {
-                reason,
-                code: Some(Code::INVALID),
-                ..Cause::default()
-            })));
+            return Err(Error::not_applied(Code::INVALID, "a scan with elements cannot resume"));
         }
         let opening = self.opening().await?;
         let (request, progress, target) = (self.request(), Progress::default(), self.freshness.target());
@@ -156,8 +151,7 @@ impl Scan<'_> {
         permit.map(Result::ok).map_err(|_| {
             let reason =
                 "this call has waited for its whole timeout behind other scans and counts of this client";
-            let cause = Cause { reason: reason.to_owned(), code: Some(Code::OVERLOADED), ..Cause::default() };
-            Error::NotApplied(Box::new(cause))
+            Error::not_applied(Code::OVERLOADED, reason)
         })
     }
 }

@@ -68,7 +68,7 @@ impl fmt::Display for WrongType {
 impl std::error::Error for WrongType {}
 
 pub(super) fn invalid(reason: String) -> MapError {
-    not_applied(Code::INVALID, reason).into()
+    Error::not_applied(Code::INVALID, reason).into()
 }
 
 fn listed<'a>(names: impl ExactSizeIterator<Item = &'a Name>) -> String {
@@ -77,12 +77,18 @@ fn listed<'a>(names: impl ExactSizeIterator<Item = &'a Name>) -> String {
 }
 
 pub(super) fn timed_out(names: &[Name], timeout: Duration, cause: &str) -> Error {
-    not_applied(Code::DEADLINE, format!("cannot change {} within {timeout:?}: {cause}", listed(names.iter())))
+    Error::not_applied(
+        Code::DEADLINE,
+        format!("cannot change {} within {timeout:?}: {cause}", listed(names.iter())),
+    )
 }
 
 pub(super) fn closure_is_late(timeout: Duration) -> MapError {
-    not_applied(Code::DEADLINE, format!("cannot commit within {timeout:?}: the time ran out in the closure"))
-        .into()
+    Error::not_applied(
+        Code::DEADLINE,
+        format!("cannot commit within {timeout:?}: the time ran out in the closure"),
+    )
+    .into()
 }
 
 /// For a range that does not fit in one request. `cause` names the limit.
@@ -103,9 +109,5 @@ pub(super) fn lost_conflicts(changed: &BTreeSet<Name>, timeout: Duration, confli
         _ if changed.is_empty() => format!("other clients were faster {conflicts} times"),
         _ => format!("other clients were faster {conflicts} times, and changed {}", listed(changed.iter())),
     };
-    not_applied(Code::DEADLINE, format!("cannot commit within {timeout:?}: {cause}"))
-}
-
-fn not_applied(code: Code, reason: String) -> Error {
-    Error::NotApplied(Box::new(Cause { reason, code: Some(code), ..Cause::default() }))
+    Error::not_applied(Code::DEADLINE, format!("cannot commit within {timeout:?}: {cause}"))
 }

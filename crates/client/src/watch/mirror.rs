@@ -65,10 +65,8 @@ impl MirrorRequest<'_> {
 
     async fn begin(self) -> Result<Mirror, Error> {
         let Some(timeout) = self.timeout else { return self.fill().await };
-        let late = |_| {
-            let reason = format!("the entries did not arrive within {timeout:?}");
-            Error::NotApplied(Box::new(Cause { reason, code: Some(Code::DEADLINE), ..Cause::default() }))
-        };
+        let late =
+            |_| Error::not_applied(Code::DEADLINE, format!("the entries did not arrive within {timeout:?}"));
         tokio::time::timeout(timeout, self.fill()).await.map_err(late)?
     }
 
