@@ -128,15 +128,9 @@ impl Scan<'_> {
         }
         let opening = self.opening().await?;
         let (request, progress, target) = (self.request(), Progress::default(), self.freshness.target());
-        let (page_timeout, mut attempts) =
-            (self.client.timeouts(self.timeout).call, self.client.attempts(self.timeout)?);
+        let page_timeout = self.client.timeouts(self.timeout).call;
         let read = Read { scan: &request, first_page_bytes: self.first_page_bytes, progress: &progress };
-        let pages = loop {
-            match attempts.open(&read, target, page_timeout).await {
-                Ok(pages) => break pages,
-                Err(failed) => attempts.retry(&failed).await?,
-            };
-        };
+        let pages = self.client.open(&read, target, self.timeout, page_timeout).await?;
         drop(opening);
         let Self { client, freshness, timeout, resumes, .. } = self;
         let may_resume = !request.elements;

@@ -151,13 +151,7 @@ impl Watch<'_> {
 
     async fn begin(self) -> Result<Watching, Error> {
         let Self { client, request, timeout, on_interruption, ends_if_refused } = self;
-        let mut attempts = client.attempts(timeout)?;
-        let messages = loop {
-            match attempts.open(&request, Target::Any, SILENCE_TIMEOUT).await {
-                Ok(messages) => break messages,
-                Err(failed) => attempts.retry(&failed).await?,
-            };
-        };
+        let messages = client.open(&request, Target::Any, timeout, SILENCE_TIMEOUT).await?;
         let (sender, receiver) = mpsc::channel(1);
         let (client, revision) = (client.clone(), request.after);
         let interruption = Interruption::new(client.timeouts(None).call, on_interruption, ends_if_refused);
