@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use raftmap_proto::v1::MembersResponse;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
@@ -15,7 +15,6 @@ use super::connection::{Greeting, SLOW_CONNECT_TIMEOUT};
 use super::endpoint::Endpoint;
 use super::home::Home;
 use super::link::Link;
-use super::runtime::TaskRuntime;
 use crate::retry::{Failed, Next};
 use crate::security::Secured;
 
@@ -71,9 +70,6 @@ pub(crate) struct Cluster {
     reads: Semaphore,
     /// Permits for [`OPENINGS_MAX`] counts and scans.
     pub(crate) openings: Semaphore,
-    /// Triggers a refresh.
-    refresh_requested: Arc<Notify>,
-    runtime: Arc<TaskRuntime>,
 }
 
 struct Servers {
@@ -99,18 +95,15 @@ struct Servers {
 
 impl Cluster {
     pub(crate) fn new(config: Config) -> Self {
-        let (refresh_requested, runtime) = (Arc::new(Notify::new()), Arc::new(TaskRuntime::current()));
         let given = config.seeds.iter().map(|seed| seed.as_str().to_owned()).collect();
-        let home = Home::new(given, Arc::clone(&refresh_requested));
-        let servers = Servers::new(&config, &home, &runtime);
+        let home = Home::new(given, config.secured.clone());
+        let servers = Servers::new(&config, &home);
         Self {
             config,
             home,
             servers: Mutex::new(servers),
             reads: Semaphore::new(READS_MAX),
             openings: Semaphore::new(OPENINGS_MAX),
-            refresh_requested,
-            runtime,
         }
     }
 
@@ -153,7 +146,7 @@ impl Cluster {
     pub(crate) async fn reachable(&self, link: Arc<Link>, deadline: Instant) -> Arc<Link> {
         if self.other_open_link(&link).is_none() {
             // After an idle time, what is known of the members may be outdated.
-            self.refresh_requested.notify_one();
+            self.home.refresh_requested.notify_one();
             return link;
         }
         let until = deadline.min(Instant::now() + SLOW_CONNECT_TIMEOUT);
@@ -203,7 +196,7 @@ impl Cluster {
             servers.leader = hinted.filter(|hinted| !hinted.is_deprioritized());
         }
         drop(servers);
-        self.refresh_requested.notify_one();
+        self.home.refresh_requested.notify_one();
     }
 
     /// The link to `server`. Creates one if `discover` allows it.
@@ -216,7 +209,7 @@ impl Cluster {
         if !self.config.discover {
             return None;
         }
-        Some(Link::start(endpoint, self.config.secured.clone(), Arc::clone(&self.home), &self.runtime))
+        Some(Link::start(endpoint, &self.home))
     }
 
     /// Updates the members and the leader from a response of the client's cluster, unless it is older than what is known.
@@ -270,7 +263,7 @@ impl Cluster {
         }
         // A server that was unknown until now may know of newer members.
         if links.iter().any(|link| servers.links.iter().all(|known| !Arc::ptr_eq(known, link))) {
-            self.refresh_requested.notify_one();
+            self.home.refresh_requested.notify_one();
         }
         servers.preferred = if preferred == 0 { links.len() } else { preferred };
         servers.links = links;
@@ -307,7 +300,7 @@ impl Cluster {
 
     /// Refreshes the members when a call triggers it and at regular intervals, until the refresher is dropped.
     pub(crate) fn keep_fresh(self: &Arc<Self>) -> Refresher {
-        Refresher(Mutex::new(self.runtime.handle().spawn(Arc::clone(self).refresh())))
+        Refresher(Mutex::new(self.home.runtime.handle().spawn(Arc::clone(self).refresh())))
     }
 
     async fn refresh(self: Arc<Self>) {
@@ -317,7 +310,7 @@ impl Cluster {
                 true => self.refresh_while_idle().await,
                 false => self.refresh_from_all().await,
             };
-            drop(tokio::time::timeout(interval, self.refresh_requested.notified()).await);
+            drop(tokio::time::timeout(interval, self.home.refresh_requested.notified()).await);
             tokio::time::sleep_until(last + REFRESH_PAUSE).await;
         }
     }
@@ -383,7 +376,7 @@ impl Refresher {
     pub(crate) fn restart_if_ended(&self, cluster: &Arc<Cluster>) {
         let mut task = self.task();
         if task.is_finished() {
-            *task = cluster.runtime.handle().spawn(Arc::clone(cluster).refresh());
+            *task = cluster.home.runtime.handle().spawn(Arc::clone(cluster).refresh());
         }
     }
 }
@@ -396,12 +389,11 @@ impl Drop for Refresher {
 
 impl Servers {
     /// Knows only the seeds.
-    fn new(config: &Config, home: &Arc<Home>, runtime: &Arc<TaskRuntime>) -> Self {
+    fn new(config: &Config, home: &Arc<Home>) -> Self {
         let mut links: Vec<Arc<Link>> = Vec::new();
         for seed in &config.seeds {
             if links.iter().all(|link| link.server() != seed.as_str()) {
-                let (seed, secured) = (seed.clone(), config.secured.clone());
-                links.push(Link::start(seed, secured, Arc::clone(home), runtime));
+                links.push(Link::start(seed.clone(), home));
             }
         }
         Self {
@@ -557,9 +549,9 @@ mod tests {
     async fn new_servers_trigger_a_refresh() {
         let cluster = cluster(&["a:1"], true);
         cluster.adopt(&members(1, 1, &["a:1", "b:1"], None));
-        assert!(cluster.refresh_requested.notified().now_or_never().is_some());
+        assert!(cluster.home.refresh_requested.notified().now_or_never().is_some());
         cluster.adopt(&members(1, 1, &["a:1", "b:1"], None));
-        assert!(cluster.refresh_requested.notified().now_or_never().is_none());
+        assert!(cluster.home.refresh_requested.notified().now_or_never().is_none());
     }
 
     #[tokio::test]

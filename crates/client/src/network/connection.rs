@@ -19,11 +19,9 @@ use super::dial::{Channel, DialError, dial};
 use super::endpoint::Endpoint;
 use super::grpc::Grpc;
 use super::home::Home;
-use super::runtime::TaskRuntime;
 use super::status::failed_call;
 use super::version::is_for_any_version;
 use crate::retry::{Failed, Next};
-use crate::security::Secured;
 
 /// How long connecting usually takes at most. Servers that take longer are used after the others.
 pub(super) const SLOW_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -40,9 +38,6 @@ pub(super) struct Greeting {
 /// The connection to one server. It is opened when a call needs it, and again after it was lost.
 pub(super) struct Connection {
     endpoint: Endpoint,
-    secured: Option<Arc<Secured>>,
-    /// Connections must outlive the runtimes of individual callers.
-    runtime: Arc<TaskRuntime>,
     state: Mutex<State>,
     /// Further connections to the same server, opened while there are too many long calls for one.
     extra: Mutex<Vec<Weak<Channel>>>,
@@ -99,24 +94,14 @@ impl Deref for LongCalls {
 
 impl Connection {
     /// Connects only when the first call is made.
-    pub(super) fn new(
-        endpoint: Endpoint,
-        secured: Option<Arc<Secured>>,
-        home: Arc<Home>,
-        runtime: Arc<TaskRuntime>,
-    ) -> Self {
-        let superseded = watch::Sender::new(false);
-        let (state, extra, reachability) = (Mutex::default(), Mutex::default(), RwLock::default());
-        let released = Notify::new();
+    pub(super) fn new(endpoint: Endpoint, home: Arc<Home>) -> Self {
         Self {
             endpoint,
-            secured,
-            runtime,
-            state,
-            extra,
-            reachability,
-            superseded,
-            released,
+            state: Mutex::default(),
+            extra: Mutex::default(),
+            reachability: RwLock::default(),
+            superseded: watch::Sender::new(false),
+            released: Notify::new(),
             renewed: Notify::new(),
             home,
             verifying: Mutex::default(),
@@ -287,12 +272,12 @@ impl Connection {
 
     /// Connects on the client's runtime. Stops if the caller stops waiting.
     async fn dial(&self) -> Result<Channel, DialError> {
-        let (endpoint, secured) = (self.endpoint.clone(), self.secured.clone());
+        let (endpoint, secured) = (self.endpoint.clone(), self.home.secured.clone());
         let cluster = Arc::clone(&self.home.header);
         let mut dialing = JoinSet::new();
         dialing.spawn_on(
             async move { dial(&endpoint, secured.as_deref(), cluster).await },
-            &self.runtime.handle(),
+            &self.home.runtime.handle(),
         );
         match dialing.join_next().await {
             Some(Ok(dialed)) => dialed,
@@ -319,7 +304,7 @@ impl Connection {
     /// Replaces the connection if its credentials are outdated. Returns whether a refused call should try again. Another
     /// call may have replaced the connection already, so a first refusal is retried after any renewal.
     pub(super) async fn renew_credentials(&self, is_first_refusal: bool) -> bool {
-        let Some(secured) = &self.secured else { return false };
+        let Some(secured) = &self.home.secured else { return false };
         let current = secured.current().await;
         let channel = self.reachability.read().unwrap_or_else(PoisonError::into_inner).channel.upgrade();
         let is_outdated = |channel: &Arc<Channel>| {

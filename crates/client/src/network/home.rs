@@ -1,4 +1,4 @@
-//! The cluster that a client stays with. All its connections share this.
+//! What all connections of a client share: the cluster that it stays with, its credentials and its runtime.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
@@ -8,21 +8,29 @@ use tokio::sync::Notify;
 
 use super::affinity::{Affinity, Sighting, Verdict};
 use super::cluster_mark::ClusterMark;
+use super::runtime::TaskRuntime;
+use crate::security::Secured;
 
 pub(super) struct Home {
     affinity: Mutex<Affinity>,
     /// The identity for all requests, once it is known.
     pub(super) header: Arc<OnceLock<HeaderValue>>,
     /// Triggers a refresh of the members.
-    pub(super) refresh_requested: Arc<Notify>,
+    pub(super) refresh_requested: Notify,
+    /// `None`: connections are not secured.
+    pub(super) secured: Option<Arc<Secured>>,
+    /// Connections must outlive the runtimes of individual callers.
+    pub(super) runtime: TaskRuntime,
 }
 
 impl Home {
-    pub(super) fn new(given: BTreeSet<String>, refresh_requested: Arc<Notify>) -> Arc<Self> {
+    pub(super) fn new(given: BTreeSet<String>, secured: Option<Arc<Secured>>) -> Arc<Self> {
         Arc::new(Self {
             affinity: Mutex::new(Affinity::new(given)),
             header: Arc::default(),
-            refresh_requested,
+            refresh_requested: Notify::new(),
+            secured,
+            runtime: TaskRuntime::current(),
         })
     }
 

@@ -35,13 +35,11 @@ use super::grpc::Grpc;
 use super::home::Home;
 use super::pending::PendingCalls;
 use super::read::{self, Progress};
-use super::runtime::TaskRuntime;
 use super::size::request_bytes;
 use super::status::{failed_call, failed_stream};
 use crate::error::with_causes;
 use crate::message_stream::MessageStream;
 use crate::retry::Failed;
-use crate::security::Secured;
 use crate::timeouts::server_timeout;
 
 /// The header has at most eight digits.
@@ -73,29 +71,22 @@ pub(crate) struct Link {
     connection: Arc<Connection>,
     /// The pending calls of the shared stream.
     calls: Arc<PendingCalls>,
-    runtime: Arc<TaskRuntime>,
     deprioritized_until: Mutex<Option<Instant>>,
 }
 
 impl Link {
-    /// Creates a link to `endpoint`, whose tasks run on `runtime`. It connects when the first call is made.
-    pub(super) fn start(
-        endpoint: Endpoint,
-        secured: Option<Arc<Secured>>,
-        home: Arc<Home>,
-        runtime: &Arc<TaskRuntime>,
-    ) -> Arc<Self> {
-        let runtime = Arc::clone(runtime);
-        let connection = Arc::new(Connection::new(endpoint, secured, home, Arc::clone(&runtime)));
+    /// Creates a link to `endpoint`. It connects when the first call is made.
+    pub(super) fn start(endpoint: Endpoint, home: &Arc<Home>) -> Arc<Self> {
+        let connection = Arc::new(Connection::new(endpoint, Arc::clone(home)));
         let calls = Arc::new(PendingCalls::new(connection.server()));
-        let link = Self { connection, calls, runtime, deprioritized_until: Mutex::new(None) };
+        let link = Self { connection, calls, deprioritized_until: Mutex::new(None) };
         link.start_sending();
         Arc::new(link)
     }
 
     fn start_sending(&self) {
         let sending = serve_stream(Arc::clone(&self.connection), Arc::clone(&self.calls));
-        self.runtime.handle().spawn(sending);
+        self.connection.home.runtime.handle().spawn(sending);
     }
 
     /// Closes the connection, unless a call uses it.
@@ -327,7 +318,7 @@ impl Link {
         let opened = channel.grpc.exchange(v1::RANGES_READ_SPEC.procedure, requests).await;
         let mut messages = opened.map_err(|error| self.failed(&channel, &error))?;
         let (sender, mut pages) = mpsc::unbounded_channel();
-        self.runtime.handle().spawn(async move {
+        self.connection.home.runtime.handle().spawn(async move {
             // The task keeps the connection open, and holds its permit for a long call.
             let _open = channel;
             while let Some(message) =
@@ -652,8 +643,8 @@ mod tests {
         let responses = calls.next_message().requests.into_iter().map(response).collect();
 
         let endpoint = Endpoint::parse("a:1").unwrap();
-        let home = Home::new([].into(), Arc::default());
-        let connection = Connection::new(endpoint, None, home, Arc::new(TaskRuntime::current()));
+        let home = Home::new([].into(), None);
+        let connection = Connection::new(endpoint, home);
         let stream = Stream::new(&connection, &calls);
         let mut delivery = Box::pin(stream.deliver(PipelineResponse { responses, membership_index: 0 }));
         assert!(futures::poll!(&mut delivery).is_pending());
