@@ -373,7 +373,7 @@ impl StreamingCall for CountRequest {
     type Message = CountResponse;
 
     async fn over_network(&self, link: &Link) -> Result<MessageStream<CountResponse>, Failed> {
-        let channel = link.channel_for(v1::RANGES_COUNT_SPEC.procedure).await?;
+        let channel = link.connection.channel_for(v1::RANGES_COUNT_SPEC.procedure).await?;
         link.messages(channel, v1::RANGES_COUNT_SPEC, self).await
     }
 
@@ -390,7 +390,7 @@ impl StreamingCall for WatchRequest {
     type Message = WatchResponse;
 
     async fn over_network(&self, link: &Link) -> Result<MessageStream<WatchResponse>, Failed> {
-        link.messages(link.channel_for_long_call().await?, v1::MAP_WATCH_SPEC, self).await
+        link.messages(link.connection.channel_for_long_call().await?, v1::MAP_WATCH_SPEC, self).await
     }
 
     fn in_process<'a>(
@@ -406,7 +406,7 @@ impl StreamingCall for BackupRequest {
     type Message = BackupResponse;
 
     async fn over_network(&self, link: &Link) -> Result<MessageStream<BackupResponse>, Failed> {
-        let channel = link.channel_for(v1::CLUSTER_BACKUP_SPEC.procedure).await?;
+        let channel = link.connection.channel_for(v1::CLUSTER_BACKUP_SPEC.procedure).await?;
         link.messages(channel, v1::CLUSTER_BACKUP_SPEC, self).await
     }
 

@@ -90,7 +90,7 @@ impl Servers {
     /// The permits for reads, if their number is limited.
     pub(crate) fn reads(&self) -> Option<&Semaphore> {
         match self {
-            Self::Remote { cluster, .. } => Some(cluster.reads()),
+            Self::Remote { cluster, .. } => Some(&cluster.reads),
             Self::Local(_) => None,
         }
     }
@@ -113,10 +113,10 @@ impl Server {
         }
     }
 
-    /// See [`Link::renew_credentials`].
+    /// After a refusal: reads the credentials again. Returns whether another attempt will have newer ones.
     pub(crate) async fn renew_credentials(&self, is_first_refusal: bool) -> bool {
         match self {
-            Self::Remote(link) => link.renew_credentials(is_first_refusal).await,
+            Self::Remote(link) => link.connection.renew_credentials(is_first_refusal).await,
             Self::Local(_) => false,
         }
     }

@@ -67,7 +67,7 @@ pub(crate) struct Cluster {
     home: Arc<Home>,
     servers: Mutex<Servers>,
     /// Permits for [`READS_MAX`] reads.
-    reads: Semaphore,
+    pub(crate) reads: Semaphore,
     /// Permits for [`OPENINGS_MAX`] counts and scans.
     pub(crate) openings: Semaphore,
 }
@@ -125,7 +125,7 @@ impl Cluster {
         if links.iter().any(|link| link.is_open() || !link.is_deprioritized()) {
             return None;
         }
-        let foreign = links.iter().filter(|link| link.is_foreign()).map(|link| link.server());
+        let foreign = links.iter().filter(|link| link.connection.is_foreign()).map(|link| link.server());
         let given: Vec<_> =
             foreign.filter(|server| self.home.affinity().is_given(server)).map(str::to_owned).collect();
         (!given.is_empty()).then_some(given)
@@ -150,8 +150,8 @@ impl Cluster {
             return link;
         }
         let until = deadline.min(Instant::now() + SLOW_CONNECT_TIMEOUT);
-        let failed = match tokio::time::timeout_at(until, link.connect()).await {
-            Ok(Ok(())) => return link,
+        let failed = match tokio::time::timeout_at(until, link.connection.channel_of_any_version()).await {
+            Ok(Ok(_)) => return link,
             Ok(Err(failed)) => failed,
             Err(_) => Failed::not_sent(link.server(), "it takes too long to connect"),
         };
@@ -170,11 +170,6 @@ impl Cluster {
         let servers = self.servers();
         let others = servers.links.iter().filter(|other| other.is_open() && !Arc::ptr_eq(other, link));
         others.min_by_key(|other| other.is_deprioritized()).cloned()
-    }
-
-    /// The permits for reads.
-    pub(crate) fn reads(&self) -> &Semaphore {
-        &self.reads
     }
 
     /// Updates the leader and deprioritizes the server after a failed attempt at `link`.
@@ -227,10 +222,10 @@ impl Cluster {
                 servers.leader.clone_from(&leader);
             }
             if let Some(leader) = leader {
-                leader.set_superseded(false);
+                leader.connection.set_superseded(false);
                 let previous = servers.leader_of_term.replace(Arc::clone(&leader));
                 if let Some(previous) = previous.filter(|previous| !Arc::ptr_eq(previous, &leader)) {
-                    previous.set_superseded(true);
+                    previous.connection.set_superseded(true);
                 }
             }
             servers.term = response.term;
@@ -348,7 +343,7 @@ impl Cluster {
         if self.is_idle() {
             links.clone_from(&self.servers().links);
             for link in links {
-                link.release().await;
+                link.connection.release().await;
             }
         }
         IDLE_REFRESH_INTERVAL
@@ -512,7 +507,8 @@ mod tests {
         cluster.adopt(&members(1, 1, &[&unreachable_address], Some(&unreachable_address)));
         let link = cluster.pick(Target::Leader);
         assert_eq!(link.server(), unreachable_address);
-        let connecting = tokio::spawn(async move { link.connect().await });
+        let connecting =
+            tokio::spawn(async move { link.connection.channel_of_any_version().await.map(drop) });
         let others = async {
             while cluster.pick(Target::Leader).server() == unreachable_address {
                 tokio::time::sleep(Duration::from_millis(10)).await;

@@ -36,7 +36,7 @@ pub(super) struct Greeting {
 }
 
 /// The connection to one server. It is opened when a call needs it, and again after it was lost.
-pub(super) struct Connection {
+pub(crate) struct Connection {
     endpoint: Endpoint,
     state: Mutex<State>,
     /// Further connections to the same server, opened while there are too many long calls for one.
@@ -127,6 +127,7 @@ impl Connection {
         reachability.connecting_since.is_some_and(|since| since.elapsed() >= SLOW_CONNECT_TIMEOUT)
     }
 
+    /// Returns whether the address led to another cluster at the last check.
     pub(super) fn is_foreign(&self) -> bool {
         self.is_foreign.load(Ordering::Relaxed)
     }
@@ -143,7 +144,7 @@ impl Connection {
     }
 
     /// Like [`Self::channel`], but accepts an old server if the method `path` is needed for its upgrade.
-    pub(super) async fn channel_for(&self, path: &'static str) -> Result<Arc<Channel>, Failed> {
+    pub(crate) async fn channel_for(&self, path: &'static str) -> Result<Arc<Channel>, Failed> {
         let channel = self.channel_of_any_version().await?;
         if !is_for_any_version(path) {
             channel.version.check()?;
@@ -251,7 +252,7 @@ impl Connection {
     }
 
     /// Returns a connection for a call that takes long.
-    pub(super) async fn channel_for_long_call(&self) -> Result<LongCalls, Failed> {
+    pub(crate) async fn channel_for_long_call(&self) -> Result<LongCalls, Failed> {
         let main = self.channel().await?;
         if let Some(permit) = LongCalls::on(main) {
             return Ok(permit);
@@ -303,7 +304,7 @@ impl Connection {
 
     /// Replaces the connection if its credentials are outdated. Returns whether a refused call should try again. Another
     /// call may have replaced the connection already, so a first refusal is retried after any renewal.
-    pub(super) async fn renew_credentials(&self, is_first_refusal: bool) -> bool {
+    pub(crate) async fn renew_credentials(&self, is_first_refusal: bool) -> bool {
         let Some(secured) = &self.home.secured else { return false };
         let current = secured.current().await;
         let channel = self.reachability.read().unwrap_or_else(PoisonError::into_inner).channel.upgrade();

@@ -1,6 +1,5 @@
 //! The client address of a server.
 
-use std::fmt;
 use std::net::Ipv6Addr;
 
 use hyper::Uri;
@@ -103,12 +102,6 @@ impl Lookup {
     /// Like [`Self::start`], for an endpoint as a client takes it. `None` if it is invalid.
     pub fn of_endpoint(endpoint: &str) -> Option<Self> {
         Endpoint::parse(endpoint).ok().map(|endpoint| Self::start(&endpoint.host, endpoint.port))
-    }
-}
-
-impl fmt::Display for Endpoint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
     }
 }
 

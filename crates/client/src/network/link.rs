@@ -28,7 +28,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::Instant;
 
 use super::affinity::Verdict;
-use super::connection::{Connection, Greeting, LongCalls};
+use super::connection::{Connection, Greeting};
 use super::dial::Channel;
 use super::endpoint::Endpoint;
 use super::grpc::Grpc;
@@ -68,7 +68,7 @@ const WRITE_GROUP_MIN: usize = 128;
 
 /// A server that the client knows.
 pub(crate) struct Link {
-    connection: Arc<Connection>,
+    pub(crate) connection: Arc<Connection>,
     /// The pending calls of the shared stream.
     calls: Arc<PendingCalls>,
     deprioritized_until: Mutex<Option<Instant>>,
@@ -87,11 +87,6 @@ impl Link {
     fn start_sending(&self) {
         let sending = serve_stream(Arc::clone(&self.connection), Arc::clone(&self.calls));
         self.connection.home.runtime.handle().spawn(sending);
-    }
-
-    /// Closes the connection, unless a call uses it.
-    pub(super) async fn release(&self) {
-        self.connection.release().await;
     }
 
     pub(crate) fn server(&self) -> &str {
@@ -134,24 +129,9 @@ impl Link {
             || self.connection.is_foreign()
     }
 
-    /// Returns whether the address led to another cluster at the last check.
-    pub(super) fn is_foreign(&self) -> bool {
-        self.connection.is_foreign()
-    }
-
     /// Returns whether the server is connected.
     pub(crate) fn is_open(&self) -> bool {
         self.connection.is_open()
-    }
-
-    /// Connects, unless the server is connected.
-    pub(super) async fn connect(&self) -> Result<(), Failed> {
-        self.connection.channel_of_any_version().await.map(drop)
-    }
-
-    /// Sets whether another server has replaced this one as the leader.
-    pub(super) fn set_superseded(&self, superseded: bool) {
-        self.connection.set_superseded(superseded);
     }
 
     /// Sends a read or a write, and waits for the response until `until`.
@@ -280,16 +260,6 @@ impl Link {
         if is_full { failed.retry_elsewhere() } else { failed }
     }
 
-    /// The connection for a separate call of the method `path`.
-    pub(crate) async fn channel_for(&self, path: &'static str) -> Result<Arc<Channel>, Failed> {
-        self.connection.channel_for(path).await
-    }
-
-    /// The connection for a call that may take long.
-    pub(crate) async fn channel_for_long_call(&self) -> Result<LongCalls, Failed> {
-        self.connection.channel_for_long_call().await
-    }
-
     /// Calls a method that responds with a stream. Its messages keep `channel` open.
     pub(crate) async fn messages<M: Message>(
         &self,
@@ -313,7 +283,7 @@ impl Link {
         first_page_bytes: u32,
         progress: Progress,
     ) -> Result<MessageStream<ScanResponse>, Failed> {
-        let (channel, server) = (self.channel_for_long_call().await?, self.server().to_owned());
+        let (channel, server) = (self.connection.channel_for_long_call().await?, self.server().to_owned());
         let (demand, requests) = read::requests(scan, first_page_bytes, progress);
         let opened = channel.grpc.exchange(v1::RANGES_READ_SPEC.procedure, requests).await;
         let mut messages = opened.map_err(|error| self.failed(&channel, &error))?;
@@ -332,11 +302,6 @@ impl Link {
             }
         });
         Ok(read::on_demand(demand, futures::stream::poll_fn(move |cx| pages.poll_recv(cx)).boxed()))
-    }
-
-    /// After a refusal: reads the credentials again. Returns whether another attempt will have newer ones.
-    pub(crate) async fn renew_credentials(&self, is_first_refusal: bool) -> bool {
-        self.connection.renew_credentials(is_first_refusal).await
     }
 }
 
