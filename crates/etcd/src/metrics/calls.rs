@@ -62,10 +62,8 @@ fn handled(labels: &[(&'static str, &'static str)], code: String) -> Counter {
 
 impl CallMeters {
     pub(crate) fn new() -> Self {
-        let mut routes: Vec<_> = ROUTES.iter().collect();
-        routes.sort_by_key(|route| route.method as usize);
         Self {
-            methods: routes.into_iter().map(|route| Arc::new(MethodMeters::new(route))).collect(),
+            methods: ROUTES.iter().map(|route| Arc::new(MethodMeters::new(route))).collect(),
             received_bytes: counter!("etcd_network_client_grpc_received_bytes_total"),
             failed_proposals: counter!("etcd_server_proposals_failed_total"),
         }
