@@ -109,25 +109,13 @@ async fn run_on_cluster(method: Method, input: &mut Input, request: &Parts) -> R
         Method::MemberList => format.reply(&members::list(call, input.message().await?, request).await?),
         Method::MemberAdd => format.reply(&changes::add(call, input.message().await?).await?),
         Method::MemberUpdate => format.reply(&changes::update(call, input.message().await?).await?),
-        Method::MemberRemove => {
-            format.reply(&changes::remove(call, input.message::<pb::MemberRemoveRequest>().await?.id).await?)
-        }
-        Method::MemberPromote => format
-            .reply(&changes::promote(call, input.message::<pb::MemberPromoteRequest>().await?.id).await?),
+        Method::MemberRemove => format.reply(&changes::remove(call, input.message().await?).await?),
+        Method::MemberPromote => format.reply(&changes::promote(call, input.message().await?).await?),
         Method::Alarm => format.reply(&maintenance::alarm(call, input.message().await?).await?),
         Method::MoveLeader => format.reply(&maintenance::move_leader(call, input.message().await?).await?),
-        Method::Status => {
-            let pb::StatusRequest {} = input.message().await?;
-            format.reply(&maintenance::status(call).await?)
-        }
-        Method::Defragment => {
-            let pb::DefragmentRequest {} = input.message().await?;
-            format.reply(&Box::pin(kv::defragment(call)).await?)
-        }
-        Method::Snapshot => {
-            let pb::SnapshotRequest {} = input.message().await?;
-            Reply::stream(call, snapshot::save(call).await?)
-        }
+        Method::Status => format.reply(&maintenance::status(call, input.message().await?).await?),
+        Method::Defragment => format.reply(&Box::pin(kv::defragment(call, input.message().await?)).await?),
+        Method::Snapshot => Reply::stream(call, snapshot::save(call, input.message().await?).await?),
         Method::HealthCheck => format.reply(&health::check(call, &input.message().await?)?),
         Method::HealthWatch => Reply::stream(call, health::watch(call, &input.message().await?)),
         _ => Box::pin(run_on_users(method, input)).await?,
@@ -143,51 +131,26 @@ async fn run_on_users(method: Method, input: &mut Input) -> Result<Reply, Error>
         Method::UserChangePassword => format.reply(&calls::set_password(call, input.message().await?).await?),
         Method::UserGet => format.reply(&calls::get_user(call, input.message().await?).await?),
         Method::RoleGet => format.reply(&calls::get_role(call, input.message().await?).await?),
-        Method::AuthStatus => {
-            let pb::AuthStatusRequest {} = input.message().await?;
-            format.reply(&auth::status(call).await?)
-        }
-        Method::UserList => {
-            let pb::AuthUserListRequest {} = input.message().await?;
-            format.reply(&calls::list_users(call).await?)
-        }
-        Method::RoleList => {
-            let pb::AuthRoleListRequest {} = input.message().await?;
-            format.reply(&calls::list_roles(call).await?)
-        }
+        Method::AuthStatus => format.reply(&auth::status(call, input.message().await?).await?),
+        Method::UserList => format.reply(&calls::list_users(call, input.message().await?).await?),
+        Method::RoleList => format.reply(&calls::list_roles(call, input.message().await?).await?),
         _ => format.reply(&calls::change(call, change_of_users(method, input).await?).await?),
     })
 }
 
 async fn change_of_users(method: Method, input: &mut Input) -> Result<Change, Error> {
-    match method {
-        Method::AuthEnable => input.message().await.map(|pb::AuthEnableRequest {}| Change::Enable),
-        Method::AuthDisable => input.message().await.map(|pb::AuthDisableRequest {}| Change::Disable),
-        Method::UserDelete => {
-            input.message().await.map(|pb::AuthUserDeleteRequest { name }| Change::DeleteUser(name))
-        }
-        Method::UserGrantRole => input
-            .message()
-            .await
-            .map(|pb::AuthUserGrantRoleRequest { user, role }| Change::GrantRole { user, role }),
-        Method::UserRevokeRole => input
-            .message()
-            .await
-            .map(|pb::AuthUserRevokeRoleRequest { name, role }| Change::RevokeRole { user: name, role }),
-        Method::RoleAdd => input.message().await.map(|pb::AuthRoleAddRequest { name }| Change::AddRole(name)),
-        Method::RoleDelete => {
-            input.message().await.map(|pb::AuthRoleDeleteRequest { role }| Change::DeleteRole(role))
-        }
-        Method::RoleGrantPermission => {
-            let pb::AuthRoleGrantPermissionRequest { name, perm } = input.message().await?;
-            Ok(Change::Grant { role: name, permission: perm.into_option() })
-        }
-        Method::RoleRevokePermission => {
-            let pb::AuthRoleRevokePermissionRequest { role, key, range_end } = input.message().await?;
-            Ok(Change::Revoke { role, key, range_end })
-        }
+    Ok(match method {
+        Method::AuthEnable => input.message().await.map(|pb::AuthEnableRequest {}| Change::Enable)?,
+        Method::AuthDisable => input.message().await.map(|pb::AuthDisableRequest {}| Change::Disable)?,
+        Method::UserDelete => Change::DeleteUser(input.message::<pb::AuthUserDeleteRequest>().await?.name),
+        Method::UserGrantRole => Change::GrantRole(input.message().await?),
+        Method::UserRevokeRole => Change::RevokeRole(input.message().await?),
+        Method::RoleAdd => Change::AddRole(input.message::<pb::AuthRoleAddRequest>().await?.name),
+        Method::RoleDelete => Change::DeleteRole(input.message::<pb::AuthRoleDeleteRequest>().await?.role),
+        Method::RoleGrantPermission => Change::Grant(input.message().await?),
+        Method::RoleRevokePermission => Change::Revoke(input.message().await?),
         _ => unreachable!("{method:?} has run already"),
-    }
+    })
 }
 
 /// In JSON, the first renewal decides the HTTP status. Patroni takes a 200 without a time to live for a lost lease.

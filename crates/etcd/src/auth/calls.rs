@@ -8,8 +8,9 @@ use data_encoding::BASE64;
 use raftmap_etcd_proto::authpb::permission::Type;
 use raftmap_etcd_proto::authpb::{Permission, User};
 use raftmap_etcd_proto::etcdserverpb::{
-    AuthEnableResponse, AuthRoleGetRequest, AuthRoleGetResponse, AuthRoleListResponse, AuthUserAddRequest,
-    AuthUserChangePasswordRequest, AuthUserGetRequest, AuthUserGetResponse, AuthUserListResponse,
+    AuthEnableResponse, AuthRoleGetRequest, AuthRoleGetResponse, AuthRoleListRequest, AuthRoleListResponse,
+    AuthUserAddRequest, AuthUserChangePasswordRequest, AuthUserGetRequest, AuthUserGetResponse,
+    AuthUserListRequest, AuthUserListResponse,
 };
 use raftmap_node::api::{Code, Failure};
 use raftmap_state::{Records, RecordsChange};
@@ -151,12 +152,12 @@ pub(crate) async fn get_role(call: &Call, request: AuthRoleGetRequest) -> Result
     Ok(AuthRoleGetResponse { header: call.shared.current_header()?.into(), perm })
 }
 
-pub(crate) async fn list_users(call: &Call) -> Result<AuthUserListResponse, Error> {
+pub(crate) async fn list_users(call: &Call, _: AuthUserListRequest) -> Result<AuthUserListResponse, Error> {
     let users = Accounts(&*for_admin(call).await?).users().map(|account| text(&account.user.name)).collect();
     Ok(AuthUserListResponse { header: call.shared.current_header()?.into(), users })
 }
 
-pub(crate) async fn list_roles(call: &Call) -> Result<AuthRoleListResponse, Error> {
+pub(crate) async fn list_roles(call: &Call, _: AuthRoleListRequest) -> Result<AuthRoleListResponse, Error> {
     let roles = Accounts(&*for_admin(call).await?).roles().map(|role| text(&role.name)).collect();
     Ok(AuthRoleListResponse { header: call.shared.current_header()?.into(), roles })
 }

@@ -6,7 +6,9 @@
 pub(crate) mod calls;
 
 use http::HeaderMap;
-use raftmap_etcd_proto::etcdserverpb::{AuthStatusResponse, AuthenticateRequest, AuthenticateResponse};
+use raftmap_etcd_proto::etcdserverpb::{
+    AuthStatusRequest, AuthStatusResponse, AuthenticateRequest, AuthenticateResponse,
+};
 use raftmap_node::api::{Code, Failure};
 use raftmap_node::users::Token;
 
@@ -61,7 +63,7 @@ fn token_of_file(call: &Call, name: &str, password: &str) -> Result<String, Erro
     Ok(token.secret_text().to_owned())
 }
 
-pub(crate) async fn status(call: &Call) -> Result<AuthStatusResponse, Error> {
+pub(crate) async fn status(call: &Call, _: AuthStatusRequest) -> Result<AuthStatusResponse, Error> {
     let (enabled, auth_revision) = match call.shared.users {
         Some(_) => {
             let records = call.latest_records().await?;

@@ -3,7 +3,8 @@
 use std::time::{Duration, Instant};
 
 use raftmap_etcd_proto::etcdserverpb::{
-    Member, MemberAddRequest, MemberAddResponse, MemberRemoveResponse, MemberUpdateRequest,
+    Member, MemberAddRequest, MemberAddResponse, MemberPromoteRequest, MemberRemoveRequest,
+    MemberRemoveResponse, MemberUpdateRequest,
 };
 use raftmap_node::api::{Code, Failure, FailureOutcome};
 use raftmap_node::node::{NodeId, StopCause};
@@ -124,14 +125,14 @@ pub(crate) async fn update(call: &Call, request: MemberUpdateRequest) -> Result<
     apply(call, placement(id, &urls)).await
 }
 
-pub(crate) async fn promote(call: &Call, id: u64) -> Result<Changed, Error> {
+pub(crate) async fn promote(call: &Call, request: MemberPromoteRequest) -> Result<Changed, Error> {
     let (_, before) = begin(call).await?;
-    apply(call, MemberCall::Promote(find(id, &before)?)).await
+    apply(call, MemberCall::Promote(find(request.id, &before)?)).await
 }
 
-pub(crate) async fn remove(call: &Call, id: u64) -> Result<Changed, Error> {
+pub(crate) async fn remove(call: &Call, request: MemberRemoveRequest) -> Result<Changed, Error> {
     let (node, (own, mut members)) = (&call.shared.node, begin(call).await?);
-    let (id, header) = (find(id, &members)?, call.shared.current_header()?.into());
+    let (id, header) = (find(request.id, &members)?, call.shared.current_header()?.into());
     check_health(call, own, Some(id)).await?;
     if id != node.identity().node() {
         return apply(call, MemberCall::Remove(id)).await;

@@ -5,7 +5,7 @@ use std::time::Instant;
 use raftmap_etcd_proto::etcdserverpb::alarm_request::AlarmAction;
 use raftmap_etcd_proto::etcdserverpb::{
     AlarmMember, AlarmRequest, AlarmResponse, AlarmType, MoveLeaderRequest, MoveLeaderResponse,
-    StatusResponse,
+    StatusRequest, StatusResponse,
 };
 use raftmap_node::node::NodeId;
 use raftmap_replica::ReplicaStatus;
@@ -25,7 +25,7 @@ pub(crate) fn quota_bytes(shared: &Shared, state_bytes: u64, status: &ReplicaSta
     limits.chain(shared.quota.as_ref().map(|quota| quota.bytes_max)).min().unwrap_or(state_bytes)
 }
 
-pub(crate) async fn status(call: &Call) -> Result<StatusResponse, Error> {
+pub(crate) async fn status(call: &Call, _: StatusRequest) -> Result<StatusResponse, Error> {
     let node = &call.shared.node;
     let (status, bytes) = (node.replica_status().await?, node.state_bytes());
     let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);

@@ -10,7 +10,7 @@ use std::time::Instant;
 use buffa::Message;
 use bytes::Bytes;
 use futures::{Stream, stream};
-use raftmap_etcd_proto::etcdserverpb::SnapshotResponse;
+use raftmap_etcd_proto::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use raftmap_node::api::{Code, Failure};
 use raftmap_node::node::VersionedView;
 use raftmap_state::versioned::Keys;
@@ -32,6 +32,7 @@ const HASH_BYTES: u64 = 32;
 
 pub(crate) async fn save(
     call: &Arc<Call>,
+    _: SnapshotRequest,
 ) -> Result<impl Stream<Item = Result<SnapshotResponse, Error>> + use<>, Error> {
     // Unlike in etcd, the read needs a leader. A member that lags or is cut off would return old keys.
     let maps = call.shared.node.read_maps(call.shared.read_options(false), call.node_call()).await;

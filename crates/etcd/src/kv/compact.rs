@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use raftmap_etcd_proto::etcdserverpb::{CompactionRequest, CompactionResponse, DefragmentResponse};
+use raftmap_etcd_proto::etcdserverpb::{
+    CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse,
+};
 use raftmap_node::users::MapRights;
 use raftmap_state::versioned::Request;
 
@@ -37,7 +39,7 @@ pub(crate) async fn compact(call: &Call, request: CompactionRequest) -> Result<C
 
 /// The engine frees space by itself, except for what the compacted revision has deleted: a watch may start there. If that
 /// is much, this gives it up.
-pub(crate) async fn defragment(call: &Call) -> Result<DefragmentResponse, Error> {
+pub(crate) async fn defragment(call: &Call, _: DefragmentRequest) -> Result<DefragmentResponse, Error> {
     call.check_root()?;
     // As in etcd, the call needs no majority. Without one, nobody can have asked for more than this server frees anyway.
     if let Ok(view) = call.view(false).await {

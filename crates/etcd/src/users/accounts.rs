@@ -12,6 +12,7 @@ use buffa::Message;
 use bytes::Bytes;
 use raftmap_etcd_proto::authpb::permission::Type;
 use raftmap_etcd_proto::authpb::{Permission, Role, User};
+use raftmap_etcd_proto::etcdserverpb as pb;
 use raftmap_node::users::{Prefixes, Rights};
 use raftmap_state::{KeyRange, Records, RecordsChange};
 
@@ -46,25 +47,12 @@ pub(crate) enum Change {
         user: String,
         password: Bytes,
     },
-    GrantRole {
-        user: String,
-        role: String,
-    },
-    RevokeRole {
-        user: String,
-        role: String,
-    },
+    GrantRole(pb::AuthUserGrantRoleRequest),
+    RevokeRole(pb::AuthUserRevokeRoleRequest),
     AddRole(String),
     DeleteRole(String),
-    Grant {
-        role: String,
-        permission: Option<Permission>,
-    },
-    Revoke {
-        role: String,
-        key: Bytes,
-        range_end: Bytes,
-    },
+    Grant(pb::AuthRoleGrantPermissionRequest),
+    Revoke(pb::AuthRoleRevokePermissionRequest),
 }
 
 /// A user as it is stored.
@@ -208,7 +196,7 @@ impl Plan<'_> {
             Change::DeleteUser(name) | Change::DeleteRole(name) if keeps_root(&[name]) => {
                 return Err(INVALID_CHANGE);
             }
-            Change::RevokeRole { user, role } if keeps_root(&[user, role]) => return Err(INVALID_CHANGE),
+            Change::RevokeRole(it) if keeps_root(&[&it.name, &it.role]) => return Err(INVALID_CHANGE),
             Change::AddUser(user) => {
                 self.check_new(
                     USER,
@@ -223,9 +211,9 @@ impl Plan<'_> {
                 user.password = if user.options.no_password { Bytes::new() } else { password.clone() };
                 self.set(Account { password_generation: accounts.revision(), user }.record());
             }
-            Change::GrantRole { user, role } => self.grant_role(accounts.user(user)?, role)?,
-            Change::RevokeRole { user, role } => {
-                let account = Some(accounts.user(user)?).filter(|account| account.has_role(role));
+            Change::GrantRole(request) => self.grant_role(accounts.user(&request.user)?, &request.role)?,
+            Change::RevokeRole(pb::AuthUserRevokeRoleRequest { name, role }) => {
+                let account = Some(accounts.user(name)?).filter(|account| account.has_role(role));
                 self.revoke_role(
                     account.ok_or(refused("etcdserver: role is not granted to the user"))?,
                     role,
@@ -247,8 +235,8 @@ impl Plan<'_> {
                     .filter(|it| it.has_role(name))
                     .for_each(|account| self.revoke_role(account, name));
             }
-            Change::Grant { role, permission } => self.grant(role, permission.as_ref())?,
-            Change::Revoke { role, key, range_end } => {
+            Change::Grant(request) => self.grant(&request.name, request.perm.as_option())?,
+            Change::Revoke(pb::AuthRoleRevokePermissionRequest { role, key, range_end }) => {
                 let mut role = accounts.role(role)?;
                 // A role from etcd can have the same range more than once.
                 let revoked =
