@@ -63,13 +63,17 @@ pub(crate) const DUPLICATE_KEY: Error =
 pub(crate) const AUTHENTICATION_FAILED: Error =
     Error::new(Status::InvalidArgument, "etcdserver: authentication failed, invalid user ID or password");
 pub(crate) const NO_USER: Error = Error::new(Status::InvalidArgument, "etcdserver: user name is empty");
-pub(crate) const NO_AUTHENTICATION: Error =
-    Error::new(Status::FailedPrecondition, "etcdserver: authentication is not enabled");
+pub(crate) const NO_AUTHENTICATION: Error = refused("etcdserver: authentication is not enabled");
 pub(crate) const NO_LEADER: Error = Error::new(Status::Unavailable, "etcdserver: no leader");
 pub(crate) const STOPPED: Error = Error::new(Status::Unavailable, "etcdserver: server stopped");
 pub(crate) const STARTING: Error =
     Error::new(Status::Unavailable, "raftmap: this server is starting, and has not found a leader yet");
 pub(crate) const TIMED_OUT: Error = Error::new(Status::Unavailable, "etcdserver: request timed out");
+
+/// A request that the current state does not allow, with etcd's text.
+pub(crate) const fn refused(message: &'static str) -> Error {
+    Error::new(Status::FailedPrecondition, message)
+}
 
 impl Error {
     pub(crate) const fn new(status: Status, message: &'static str) -> Self {
@@ -171,9 +175,7 @@ impl From<Rejection> for Error {
         match rejection {
             Rejection::KeyNotFound => KEY_NOT_FOUND,
             Rejection::LeaseNotFound => Self::new(Status::NotFound, "etcdserver: requested lease not found"),
-            Rejection::LeaseExists => {
-                Self::new(Status::FailedPrecondition, "etcdserver: lease already exists")
-            }
+            Rejection::LeaseExists => refused("etcdserver: lease already exists"),
             Rejection::Compacted => out_of_range("etcdserver: mvcc: required revision has been compacted"),
             Rejection::FutureRevision => {
                 out_of_range("etcdserver: mvcc: required revision is a future revision")

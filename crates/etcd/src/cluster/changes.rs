@@ -14,7 +14,7 @@ use raftmap_state::{MemberAddress, Records, RecordsChange};
 
 use super::members::{self, PEER_URLS};
 use crate::call::Call;
-use crate::error::{self, Error, Status};
+use crate::error::{self, Error, Status, refused};
 use crate::shared::Own;
 use crate::url::Url;
 
@@ -34,10 +34,6 @@ const NOT_FOUND: Error = Error::new(Status::NotFound, "etcdserver: member not fo
 
 /// The response to every change but an addition has only a header and the members.
 type Changed = MemberRemoveResponse;
-
-const fn refused(message: &'static str) -> Error {
-    Error::new(Status::FailedPrecondition, message)
-}
 
 /// The members before a change, if the caller may make one.
 async fn begin(call: &Call) -> Result<(&Own, Vec<Member>), Error> {

@@ -14,7 +14,7 @@ use super::members::{ALARMS, field, is_learner};
 use super::publish::{ALARM_TYPES, own_alarms};
 use crate::call::Call;
 use crate::encoding::format::known;
-use crate::error::{self, Error, Status};
+use crate::error::{self, Error, refused};
 use crate::quota::Quota;
 use crate::shared::{ETCD_VERSION, Shared};
 
@@ -90,10 +90,10 @@ pub(crate) async fn move_leader(
     let (node, target) = (&call.shared.node, NodeId(request.target_id));
     let status = node.replica_status().await?;
     if status.raft.leader != Some(status.raft.id) {
-        return Err(Error::new(Status::FailedPrecondition, "etcdserver: not leader"));
+        return Err(refused("etcdserver: not leader"));
     }
     if !status.membership.is_voter(target) {
-        return Err(Error::new(Status::FailedPrecondition, "etcdserver: bad leader transferee"));
+        return Err(refused("etcdserver: bad leader transferee"));
     }
     let (mut leader, deadline) = (node.leader(), call.node_call().deadline);
     if target != status.raft.id {

@@ -24,7 +24,7 @@ pub(crate) struct Member {
 }
 
 /// Everything but the keys.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Contents {
     /// The last log entry that the database includes.
     pub(crate) applied_index: u64,
@@ -50,13 +50,7 @@ fn big_endian(value: &[u8]) -> io::Result<u64> {
 
 impl Contents {
     pub(crate) fn read(bolt: &Bolt<impl Source>) -> io::Result<Self> {
-        let mut all = Self {
-            applied_index: 0,
-            compacted: 0,
-            members: Vec::new(),
-            leases: BTreeMap::new(),
-            users: Users::default(),
-        };
+        let mut all = Self::default();
         bolt.each_backwards("meta", |name, value| {
             match &name[..] {
                 b"consistent_index" => all.applied_index = big_endian(&value)?,

@@ -81,17 +81,13 @@ impl Operation {
     }
 
     pub(crate) fn txn(request: TxnRequest) -> Result<Self, Error> {
-        txn(request).map(Self::Txn)
+        let operations = |all: Vec<pb::RequestOp>| all.into_iter().map(operation).collect::<Result<_, _>>();
+        Ok(Self::Txn(Txn {
+            compares: request.compare.into_iter().map(compare).collect::<Result<_, _>>()?,
+            then: operations(request.success)?,
+            otherwise: operations(request.failure)?,
+        }))
     }
-}
-
-fn txn(request: TxnRequest) -> Result<Txn, Error> {
-    let operations = |all: Vec<pb::RequestOp>| all.into_iter().map(operation).collect::<Result<_, _>>();
-    Ok(Txn {
-        compares: request.compare.into_iter().map(compare).collect::<Result<_, _>>()?,
-        then: operations(request.success)?,
-        otherwise: operations(request.failure)?,
-    })
 }
 
 fn operation(operation: pb::RequestOp) -> Result<Operation, Error> {
@@ -99,7 +95,7 @@ fn operation(operation: pb::RequestOp) -> Result<Operation, Error> {
         Request::RequestRange(request) => Operation::range(request),
         Request::RequestPut(request) => Operation::put(request),
         Request::RequestDeleteRange(request) => Operation::delete(request),
-        Request::RequestTxn(request) => txn(request).map(Operation::Txn),
+        Request::RequestTxn(request) => Operation::txn(request),
     }
 }
 

@@ -102,9 +102,7 @@ fn time_text(time: OffsetDateTime) -> String {
 }
 
 fn compress(path: &Path) -> io::Result<()> {
-    let mut name = path.as_os_str().to_owned();
-    name.push(".gz");
-    let mut encoder = GzEncoder::new(File::create(name)?, Compression::fast());
+    let mut encoder = GzEncoder::new(File::create(path.with_added_extension("gz"))?, Compression::fast());
     io::copy(&mut File::open(path)?, &mut encoder)?;
     encoder.finish()?.sync_all()?;
     fs::remove_file(path)

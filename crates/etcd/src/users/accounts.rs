@@ -16,7 +16,7 @@ use raftmap_etcd_proto::etcdserverpb as pb;
 use raftmap_node::users::{Prefixes, Rights};
 use raftmap_state::{KeyRange, Records, RecordsChange};
 
-use crate::error::{self, Error, Status};
+use crate::error::{self, Error, Status, refused};
 
 /// The name of the role with all rights, and of the user that must have it.
 pub(crate) const ROOT: &str = "root";
@@ -26,10 +26,6 @@ const ROLE: &[u8] = b"role/";
 
 /// The most users, and the most roles. Deleting a role changes all its users in one log entry.
 const ACCOUNTS_MAX: usize = 8192;
-
-const fn refused(message: &'static str) -> Error {
-    Error::new(Status::FailedPrecondition, message)
-}
 
 const NO_SUCH_USER: Error = refused("etcdserver: user name not found");
 const NO_SUCH_ROLE: Error = refused("etcdserver: role name not found");
