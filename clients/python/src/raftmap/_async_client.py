@@ -9,6 +9,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Self, TypeForm, overload
 
 from ._arguments import MISSING, check_flag, check_leader_value, check_map_name
+from ._closing import AsyncClosing
 from ._coding.coding import Codec, Coding
 from ._coding.keys import Key
 from ._coding.pydantic import Adapter
@@ -32,7 +33,7 @@ from ._watch.mirror import AsyncMirror
 from ._watch.watch import AsyncWatch
 
 
-class AsyncClient(BaseClient):
+class AsyncClient(BaseClient, AsyncClosing):
     """The client for `asyncio`. It has the arguments and methods of `Client`, and returns the `Async` classes.
 
     Await every method except `map`, `typed`, `scan`, `watch`, `lock` and `lead`. The function of `transact` is `async`.
@@ -294,12 +295,6 @@ class AsyncClient(BaseClient):
             with self._cores_lock:
                 for core in self._cores.values():
                     core.close()
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *error: object) -> None:
-        await self.close()
 
     def _call[T](self, instead: str, call: Call[T], timeout: float | None) -> Awaitable[T]:
         check_not_escaping(self._open_core, instead)

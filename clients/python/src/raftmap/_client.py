@@ -8,6 +8,7 @@ from datetime import timedelta
 from typing import TYPE_CHECKING, Any, Self, TypeForm, overload
 
 from ._arguments import MISSING, check_flag, check_leader_value, check_map_name
+from ._closing import Closing
 from ._coding.coding import Codec, Coding
 from ._coding.keys import Key
 from ._coding.pydantic import Adapter
@@ -31,7 +32,7 @@ from ._watch.mirror import Mirror
 from ._watch.watch import Watch
 
 
-class Client(BaseClient):
+class Client(BaseClient, Closing):
     """A client of one cluster, for all threads of a program.
 
     `typed` returns a map that converts keys and values. The client's own calls work with bytes and revisions: their
@@ -330,12 +331,6 @@ class Client(BaseClient):
             watch.close()
         if not self._owner:
             self._core.close()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        self.close()
 
     def _open_core(self) -> Core:
         owner = self._owner or self

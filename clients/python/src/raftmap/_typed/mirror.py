@@ -1,8 +1,9 @@
 """Mirrors of typed maps."""
 
 from collections.abc import ItemsView, Iterator, Mapping, ValuesView
-from typing import Any, Self
+from typing import Any
 
+from .._closing import AsyncClosing, Closing
 from .._coding.coding import Coding
 from .._coding.keys import Key
 from .._watch.mirror import AsyncMirror, Mirror, Mirrored
@@ -71,7 +72,7 @@ class _Values[V](ValuesView[V]):
         return any(each == value for each in self)
 
 
-class TypedMirror[K: Key, V](TypedMirrored[K, V]):
+class TypedMirror[K: Key, V](TypedMirrored[K, V], Closing):
     """A copy of a typed map in memory, as a read-only `Mapping`. It is kept up to date like a `Mirror`.
 
     A value of another type fails only the reads that include it.
@@ -93,14 +94,8 @@ class TypedMirror[K: Key, V](TypedMirrored[K, V]):
         """Stops updating the copy."""
         self._mirror.close()
 
-    def __enter__(self) -> Self:
-        return self
 
-    def __exit__(self, *error: object) -> None:
-        self.close()
-
-
-class AsyncTypedMirror[K: Key, V](TypedMirrored[K, V]):
+class AsyncTypedMirror[K: Key, V](TypedMirrored[K, V], AsyncClosing):
     """Like `TypedMirror`, but kept up to date like an `AsyncMirror`. Await `changed` and `close`."""
 
     _mirror: AsyncMirror
@@ -118,9 +113,3 @@ class AsyncTypedMirror[K: Key, V](TypedMirrored[K, V]):
     async def close(self) -> None:
         """Stops updating the copy."""
         await self._mirror.close()
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *error: object) -> None:
-        await self.close()

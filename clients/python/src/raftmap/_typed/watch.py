@@ -2,8 +2,9 @@
 
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
-from typing import Literal, Self
+from typing import Literal
 
+from .._closing import AsyncClosing, Closing
 from .._coding.coding import Coding
 from .._coding.keys import Key
 from .._types import Change, Changes
@@ -62,7 +63,7 @@ def _typed[K: Key, V](changes: Changes, coding: Coding[K, V]) -> TypedChanges[K,
     return TypedChanges(changes.reset, typed, changes.revision, changes.time_ms)
 
 
-class TypedWatch[K: Key, V](Iterator[TypedChanges[K, V]]):
+class TypedWatch[K: Key, V](Iterator[TypedChanges[K, V]], Closing):
     """Iterates over batches of `TypedChanges`, like `Watch`. `with` closes it."""
 
     def __init__(self, watch: Watch, coding: Coding[K, V]) -> None:
@@ -75,14 +76,8 @@ class TypedWatch[K: Key, V](Iterator[TypedChanges[K, V]]):
         """Ends the watch and its loop, also from another thread. So does closing the client."""
         self._watch.close()
 
-    def __enter__(self) -> Self:
-        return self
 
-    def __exit__(self, *error: object) -> None:
-        self.close()
-
-
-class AsyncTypedWatch[K: Key, V](AsyncIterator[TypedChanges[K, V]]):
+class AsyncTypedWatch[K: Key, V](AsyncIterator[TypedChanges[K, V]], AsyncClosing):
     """Like `TypedWatch`, for `async for` and `async with`. Await `close`."""
 
     def __init__(self, watch: AsyncWatch, coding: Coding[K, V]) -> None:
@@ -94,9 +89,3 @@ class AsyncTypedWatch[K: Key, V](AsyncIterator[TypedChanges[K, V]]):
     async def close(self) -> None:
         """Ends the watch and its loop. So does closing the client."""
         await self._watch.close()
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *error: object) -> None:
-        await self.close()

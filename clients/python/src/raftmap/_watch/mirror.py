@@ -10,6 +10,7 @@ from itertools import chain
 from typing import Self
 
 from .._arguments import check_seconds
+from .._closing import AsyncClosing, Closing
 from .._errors import ClientClosed, NotApplied
 from .._protocol.calls import CLUSTER_TIME, Text
 from .._protocol.retry import is_of_other_cluster
@@ -179,7 +180,7 @@ class Mirrored:
         return self._error is not None or self._changes > self._told
 
 
-class Mirror(Mirrored):
+class Mirror(Mirrored, Closing):
     """A copy of the entries under a prefix, which a thread keeps up to date until `close()` or the end of `with`.
 
     It never returns an expired entry, and it continues after any error. While no server responds, reads return the
@@ -242,14 +243,8 @@ class Mirror(Mirrored):
         with self._news:
             self._news.notify_all()
 
-    def __enter__(self) -> Self:
-        return self
 
-    def __exit__(self, *error: object) -> None:
-        self.close()
-
-
-class AsyncMirror(Mirrored):
+class AsyncMirror(Mirrored, AsyncClosing):
     """Like `Mirror`, but a task keeps it up to date. Await `changed` and `close`; reads need no `await`.
 
     It belongs to its event loop. In a forked process, or once that loop has ended, its use raises `RuntimeError`.
@@ -310,9 +305,3 @@ class AsyncMirror(Mirrored):
     async def _notify(self) -> None:
         async with self._news:
             self._news.notify_all()
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *error: object) -> None:
-        await self.close()

@@ -2,9 +2,9 @@
 
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
-from typing import Self
 
 from .._arguments import check_integer, check_seconds
+from .._closing import AsyncClosing, Closing
 from .._core.core import Core
 from .._errors import ClientClosed
 from .._network.exchange import Interrupted
@@ -60,9 +60,6 @@ class Watching:
                 return True
         return self._poll.has_ended
 
-    def _end(self) -> None:
-        self._poll.end()
-
     def _start_over(self) -> None:
         """Begins with the entries again, and forgets the request that is in progress."""
         self._resume.start_over()
@@ -95,7 +92,7 @@ class Watching:
         return None
 
 
-class Watch(Watching, Iterator[Changes]):
+class Watch(Watching, Iterator[Changes], Closing):
     """Iterates over batches of `Changes`, and waits for the next one without a time limit.
 
     After an error, and in a forked process, the next iteration continues without missing a change. `with` closes it.
@@ -108,16 +105,10 @@ class Watch(Watching, Iterator[Changes]):
 
     def close(self) -> None:
         """Ends the watch and its loop, also from another thread. So does closing the client."""
-        self._end()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *error: object) -> None:
-        self.close()
+        self._poll.end()
 
 
-class AsyncWatch(Watching, AsyncIterator[Changes]):
+class AsyncWatch(Watching, AsyncIterator[Changes], AsyncClosing):
     """Like `Watch`, for `async for` and `async with`. Await `close`."""
 
     async def __anext__(self) -> Changes:
@@ -127,10 +118,4 @@ class AsyncWatch(Watching, AsyncIterator[Changes]):
 
     async def close(self) -> None:
         """Ends the watch and its loop. So does closing the client."""
-        self._end()
-
-    async def __aenter__(self) -> Self:
-        return self
-
-    async def __aexit__(self, *error: object) -> None:
-        await self.close()
+        self._poll.end()
