@@ -16,10 +16,9 @@ from ._coding.pydantic import Adapter
 from ._core.base_client import BaseClient
 from ._core.core import Core
 from ._core.functions import check_not_escaping
-from ._core.loops import Loop, iterate_async
+from ._core.loops import Loop, Scanning, iterate_async
 from ._errors import ClientClosed
 from ._lock.lock import AsyncLock
-from ._network.pages import Pages
 from ._network.settings import Settings
 from ._protocol import calls
 from ._protocol.calls import Call, Text
@@ -336,27 +335,9 @@ class AsyncClient(BaseClient, AsyncClosing):
         self._cores, self._cores_lock = {}, threading.RLock()
 
 
-class AsyncScan:
+class AsyncScan(Scanning):
     """Like `Scan`, but only for `async for`. Each iteration loads the entries anew, page by page."""
 
-    def __init__(self, open: Callable[[], Loop]) -> None:
-        self._open = open
-        self._loop: Loop | None = None
-
-    @property
-    def _pages(self) -> Pages | None:
-        return self._loop.pages if self._loop else None
-
-    @property
-    def revision(self) -> int:
-        """The revision of all entries, once the first one is loaded; 0 before that."""
-        return self._pages.revision if self._pages else 0
-
-    @property
-    def more(self) -> bool:
-        """After the last entry: whether others remain beyond the limit."""
-        return self._pages.more if self._pages else False
-
     def __aiter__(self) -> AsyncIterator[Entry]:
-        self._loop = self._open()
-        return iterate_async(self._loop, lambda entry: entry)
+        self._source = self._open()
+        return iterate_async(self._source, lambda entry: entry)

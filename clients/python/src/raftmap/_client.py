@@ -15,7 +15,7 @@ from ._coding.pydantic import Adapter
 from ._core.base_client import BaseClient
 from ._core.core import Core
 from ._core.functions import check_not_escaping
-from ._core.loops import Loop, iterate
+from ._core.loops import Loop, Scanning, iterate
 from ._errors import ClientClosed
 from ._lock.lock import Lock
 from ._network.pages import Pages
@@ -352,7 +352,7 @@ class Client(BaseClient, Closing):
         self._core = Core(self._settings, BlockingIo())
 
 
-class Scan(Sequence[Entry]):
+class Scan(Scanning, Sequence[Entry]):
     """The entries of `Client.scan`, as a sequence.
 
     Each iteration loads them anew, page by page. `list()`, `len()` and indexing load and keep all of them, and start
@@ -360,23 +360,9 @@ class Scan(Sequence[Entry]):
     """
 
     def __init__(self, open: Callable[[], Loop], load: Callable[[], Pages]) -> None:
-        self._open, self._load_pages = open, load
+        super().__init__(open)
+        self._load_pages = load
         self._all: list[Entry] | None = None
-        self._source: Loop | Pages | None = None
-
-    @property
-    def _pages(self) -> Pages | None:
-        return self._source.pages if isinstance(self._source, Loop) else self._source
-
-    @property
-    def revision(self) -> int:
-        """The revision of all entries, once the first one is loaded; 0 before that."""
-        return self._pages.revision if self._pages else 0
-
-    @property
-    def more(self) -> bool:
-        """After the last entry: whether others remain beyond the limit."""
-        return self._pages.more if self._pages else False
 
     def __iter__(self) -> Iterator[Entry]:
         if self._all is not None:

@@ -82,6 +82,28 @@ class Loop:
         return rest
 
 
+class Scanning:
+    """What both kinds of scans share."""
+
+    def __init__(self, open: Callable[[], Loop]) -> None:
+        self._open = open
+        self._source: Loop | Pages | None = None
+
+    @property
+    def _pages(self) -> Pages | None:
+        return self._source.pages if isinstance(self._source, Loop) else self._source
+
+    @property
+    def revision(self) -> int:
+        """The revision of all entries, once the first one is loaded; 0 before that."""
+        return self._pages.revision if self._pages else 0
+
+    @property
+    def more(self) -> bool:
+        """After the last entry: whether others remain beyond the limit."""
+        return self._pages.more if self._pages else False
+
+
 def _interrupted(failed: Failed) -> Exception:
     hint = "start a new one after the last key, or pass `resume=True` to continue at a later revision"
     failed.reason, failed.code = f"the scan was interrupted: {failed.reason}; {hint}", failed.code or "SCAN_LOST"
