@@ -29,7 +29,7 @@ from .._network.settings import Settings
 from .._protocol import calls
 from .._protocol.calls import Call
 from .._protocol.messages import base64, encode, extended
-from .._protocol.retry import NEXT_IN_SCAN, Failed, History, Next, Run
+from .._protocol.retry import NEXT_IN_SCAN, Failed, Next, Run
 from .._runtime.io import Io
 from .._types import Committed
 from .key_queues import KeyQueues
@@ -226,10 +226,8 @@ class Core:
             check_seconds("timeout", timeout)
         if await self._admission.admit(timeout):
             return Run(timeout, self._io.now(), is_write)
-        history = History(is_write)
         reason = f"{CALLS_MAX} other calls of this client are in progress, and no server responds to them"
-        history.record(Failed("", reason, maybe_applied=False))
-        raise history.error(gave_up_after=timeout)
+        raise NotApplied(f"{reason}; gave up after {timeout:g} s", attempts=1)
 
     def _extra_time(self, run: Run) -> float:
         """The seconds beyond `attempt_timeout` that the next attempt gets, if its server shows signs of life."""

@@ -3,10 +3,11 @@
 import math
 from collections.abc import AsyncIterator, Callable, Iterator
 
+from .._errors import NotApplied
 from .._network.pages import Pages
 from .._protocol import messages
 from .._protocol.calls import Message
-from .._protocol.retry import Failed, History
+from .._protocol.retry import Failed
 from .._runtime.blocking import run
 from .._runtime.clock import now
 from .._types import Entry
@@ -106,12 +107,8 @@ class Scanning:
 
 def _interrupted(failed: Failed) -> Exception:
     hint = "start a new one after the last key, or pass `resume=True` to continue at a later revision"
-    failed.reason, failed.code = f"the scan was interrupted: {failed.reason}; {hint}", failed.code or "SCAN_LOST"
-    history = History(is_write=False)
-    history.record(failed)
-    error = history.error()
-    error.is_final = False
-    return error
+    reason, code = f"the scan was interrupted: {failed.reason}; {hint}", failed.code or "SCAN_LOST"
+    return NotApplied(reason, code=code, field=failed.field, limit=failed.limit, server=failed.server, attempts=1)
 
 
 def iterate[T](loop: Loop | None, read: Callable[[Entry], T]) -> Iterator[T]:

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any, Literal
 
 from .._types import Change, Condition, Entry, Member, Members, Operation, OperationResult, Role
-from .retry import NEXT, Failed, Next
+from .retry import NEXT, RETRY_AFTER_MAX, Failed, Next
 
 #: The names of `Failure.Code` in `map.proto`, by their numbers.
 CODES = [
@@ -201,7 +201,7 @@ def _failed(
         code=code,
         field=field,
         limit=limit,
-        retry_after=retry_after_ms / 1000,
+        retry_after=min(retry_after_ms / 1000, RETRY_AFTER_MAX),
     )
 
 

@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Collection, Mapping
+from dataclasses import KW_ONLY, dataclass
 from enum import Enum
 from types import MappingProxyType
 
@@ -46,32 +47,23 @@ NEXT = {
 NEXT_IN_SCAN = {"SCAN_LOST": Next.ELSEWHERE}
 
 
+@dataclass(eq=False)
 class Failed(Exception):
     """An attempt without a result."""
 
-    def __init__(
-        self,
-        server: str,
-        reason: str,
-        *,
-        maybe_applied: bool,
-        next: Next = Next.ELSEWHERE,
-        code: str = "",
-        field: str = "",
-        limit: int = 0,
-        retry_after: float = 0.0,
-        is_connected: bool = True,
-        is_refusal: bool = False,
-    ) -> None:
-        super().__init__(reason)
-        self.server, self.reason = server, reason
-        self.maybe_applied, self.next = maybe_applied, next
-        self.code, self.field, self.limit = code, field, limit
-        self.retry_after = min(retry_after, RETRY_AFTER_MAX)
-        #: Whether there was a connection.
-        self.is_connected = is_connected
-        #: Whether this server will fail in the same way until a setting changes, although another one may not.
-        self.is_refusal = is_refusal
+    server: str
+    reason: str
+    _: KW_ONLY
+    maybe_applied: bool
+    next: Next = Next.ELSEWHERE
+    code: str = ""
+    field: str = ""
+    limit: int = 0
+    retry_after: float = 0.0
+    #: Whether there was a connection.
+    is_connected: bool = True
+    #: Whether this server will fail in the same way until a setting changes, although another one may not.
+    is_refusal: bool = False
 
     @property
     def waited_for_turn(self) -> bool:
@@ -88,10 +80,14 @@ class Failed(Exception):
         return Failed(server, "the response does not match the request", maybe_applied=True, next=Next.END)
 
 
-class History:
+class Run:
     """The attempts of one call."""
 
-    # Most calls never fail, so all histories share these until they change.
+    # Most calls never fail, so all runs share these until they change.
+    #: Until when its requests may wait at their server.
+    waits_until = -math.inf
+    #: Whether it has read the credentials again.
+    has_reloaded = False
     #: Whether any attempt may have been applied.
     maybe_applied = False
     #: How many times the usual time the next attempt gets. A server that is merely slow starts over with each attempt,
@@ -103,10 +99,10 @@ class History:
     _refusing: frozenset[str] = frozenset()
     _foreign: frozenset[str] = frozenset()
 
-    def __init__(self, is_write: bool) -> None:
-        self.is_write = is_write
+    def __init__(self, timeout: float, since: float, is_write: bool) -> None:
+        self.timeout, self.deadline, self.is_write = timeout, since + timeout, is_write
 
-    def record(self, failed: Failed, servers: Collection[str] = ()) -> Next:
+    def record(self, failed: Failed, servers: Collection[str]) -> Next:
         """Takes in a failed attempt. `servers` are all that could be asked."""
         self._attempts += 1
         # A write that has timed out waiting for a turn starts at the end of the server's queue again.
@@ -166,18 +162,6 @@ class History:
             attempts=self._attempts,
             is_final=gave_up_after is None,
         )
-
-
-class Run(History):
-    """A call that runs."""
-
-    #: Until when its requests may wait at their server.
-    waits_until = -math.inf
-    #: Whether it has read the credentials again.
-    has_reloaded = False
-
-    def __init__(self, timeout: float, since: float, is_write: bool) -> None:
-        self.timeout, self.deadline, self.is_write = timeout, since + timeout, is_write
 
 
 def is_of_other_cluster(error: RaftmapError) -> bool:
