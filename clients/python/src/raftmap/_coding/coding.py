@@ -46,13 +46,11 @@ class Coding[K: Key, V]:
     def __init__(self, name: str, keys: Any, values: Any) -> None:
         check_map_name(name)
         self.keys: Keys[K] = Keys(name, keys)
+        self.key, self.read_key = self.keys.encode, self.keys.decode
         self.name, self.values = name, unaliased(values)
         self._codec: Codec[V] = _codec_of(self.values)
         #: Whether the values are any integers, stored as the digits that the servers can add to.
         self.has_integers = isinstance(self._codec, Json) and self._codec.has_integers
-
-    def key(self, key: K) -> bytes:
-        return self.keys.encode(key)
 
     def value(self, key: K, value: V) -> bytes:
         try:
@@ -112,9 +110,6 @@ class Coding[K: Key, V]:
             return self._codec.encode(self._codec.decode(data))
         except Exception:
             return None
-
-    def read_key(self, stored: bytes) -> K:
-        return self.keys.decode(stored)
 
     def read(self, entry: Entry) -> V:
         return self.read_value(entry.key, entry.value)

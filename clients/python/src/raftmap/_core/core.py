@@ -55,7 +55,9 @@ class Core:
     """The calls of a client to its cluster, and there to one map."""
 
     def __init__(self, settings: Settings, io: Io) -> None:
-        self._settings, self._io = settings, io
+        self._settings, self.io = settings, io
+        #: The timeout of a call that has none of its own.
+        self.timeout = settings.timeout
         self.home: Home = settings.home
         self._cluster = Cluster(settings.endpoints, self.home, discover=settings.discover, chance=random.random())
         self._network = Network(settings, io, self._cluster)
@@ -70,15 +72,6 @@ class Core:
         self._maps: dict[str, Core] = {}
         self._is_stale = False
         self._stale: Core | None = None
-
-    @property
-    def io(self) -> Io:
-        return self._io
-
-    @property
-    def timeout(self) -> float:
-        """The timeout of a call that has none of its own."""
-        return self._settings.timeout
 
     def of_map(self, name: str) -> Core:
         """The calls to another map. All else is shared: sessions, too, belong to the cluster."""
@@ -146,11 +139,11 @@ class Core:
             return call.read(call.response)
         if wait:
             check_seconds("timeout", timeout)
-        until = self._io.uptime() + wait
-        while (left := until - self._io.uptime()) > 0:
+        until = self.io.uptime() + wait
+        while (left := until - self.io.uptime()) > 0:
             if self._network.is_closed:
                 raise ClientClosed
-            waits_until = self._io.now() + min(left, WAIT_AT_ONCE)
+            waits_until = self.io.now() + min(left, WAIT_AT_ONCE)
             if await self._waiting_places.enter(waits_until):
                 try:
                     with self._waiting_sessions.one() as sessions:
@@ -161,11 +154,11 @@ class Core:
             else:
                 # All places to wait at a server are taken, so this transaction only checks its conditions once.
                 committed = await self.call(call, timeout)
-            left = until - self._io.uptime()
+            left = until - self.io.uptime()
             if committed.succeeded or left <= 0:
                 return committed
-            if self._io.now() < waits_until:
-                await self._io.sleep(min(UNAWAITED_PAUSE, left))
+            if self.io.now() < waits_until:
+                await self.io.sleep(min(UNAWAITED_PAUSE, left))
         return await self.call(call, timeout)
 
     async def poll[T](self, call: Call[T], poll: Poll, wait: float, timeout: float | None) -> T:
@@ -175,8 +168,8 @@ class Core:
             Interrupted: If the poll was ended, or this core was closed or left.
             NotApplied: If no server has responded for `timeout` seconds.
         """
-        timeout = self._settings.timeout if timeout is None else timeout
-        gives_up_at = self._io.now() + timeout
+        timeout = self.timeout if timeout is None else timeout
+        gives_up_at = self.io.now() + timeout
         # A response that is slow, but arrives, has no time limit.
         run = self._run(math.inf, is_write=False)
         self._polls.add(poll)
@@ -186,9 +179,9 @@ class Core:
                     return await self._attempt(call, call.request, run, wait=wait, poll=poll)
                 except Failed as failed:
                     await self._follow(failed, run)
-                    if self._io.now() >= gives_up_at:
+                    if self.io.now() >= gives_up_at:
                         raise run.error(gave_up_after=timeout) from None
-                    await self._io.sleep(SPREAD * random.random())
+                    await self.io.sleep(SPREAD * random.random())
             raise Interrupted
         finally:
             self._polls.discard(poll)
@@ -215,17 +208,17 @@ class Core:
             self._admission.leave()
 
     def _run(self, timeout: float | None, *, is_write: bool, waits_until: float = -math.inf) -> Run:
-        run = Run(self._settings.timeout if timeout is None else timeout, max(self._io.now(), waits_until), is_write)
+        run = Run(self.timeout if timeout is None else timeout, max(self.io.now(), waits_until), is_write)
         run.waits_until = waits_until
         return run
 
     async def _begin(self, timeout: float | None, is_write: bool) -> Run:
         if timeout is None:
-            timeout = self._settings.timeout
+            timeout = self.timeout
         else:
             check_seconds("timeout", timeout)
         if await self._admission.admit(timeout):
-            return Run(timeout, self._io.now(), is_write)
+            return Run(timeout, self.io.now(), is_write)
         reason = f"{CALLS_MAX} other calls of this client are in progress, and no server responds to them"
         raise NotApplied(f"{reason}; gave up after {timeout:g} s", attempts=1)
 
@@ -278,7 +271,7 @@ class Core:
     def _wait(self, run: Run) -> float:
         """How long an attempt that begins now may wait at its server."""
         # If an earlier attempt was applied, a server would return its result only after the wait, so there is none.
-        return 0.0 if run.maybe_applied else max(0.0, run.waits_until - self._io.now())
+        return 0.0 if run.maybe_applied else max(0.0, run.waits_until - self.io.now())
 
     async def _open_session(self, sessions: Sessions, run: Run) -> Session:
         """The current session, which one call opens, while the others wait."""
@@ -310,10 +303,10 @@ class Core:
         if isolation.active or isolation.leftovers:
             # A mirror outlasts the test.
             self._check_isolation(Next.AGAIN if poll else Next.END)
-        now = self._io.uptime()
+        now = self.io.uptime()
         if self._cluster.takes_refresh(now):
             await self._refresh(run)
-            now = self._io.uptime()
+            now = self.io.uptime()
         server = self._cluster.pick(now, any_server=call.any_server or self._is_stale)
         if self._map and call.method not in calls.OF_CLUSTER:
             request = extended(request, self._map)
@@ -341,9 +334,9 @@ class Core:
         run: Run,
     ) -> T:
         self._check_isolation(Next.END)
-        if self._cluster.takes_refresh(self._io.uptime()):
+        if self._cluster.takes_refresh(self.io.uptime()):
             await self._refresh(run)
-        server = self._cluster.pick(self._io.uptime(), any_server="consistency" in request or self._is_stale)
+        server = self._cluster.pick(self.io.uptime(), any_server="consistency" in request or self._is_stale)
         if self._is_stale:
             revision = max(int(request.get("minRevision", 0)), self.home.written)
             request = {**request, **calls.freshness(True, revision)}
@@ -363,7 +356,7 @@ class Core:
 
     async def _refresh(self, run: Run) -> None:
         """Asks a server for the members and the leader."""
-        server = self._cluster.pick(self._io.uptime())
+        server = self._cluster.pick(self.io.uptime())
         try:
             await self._network.refresh(server, run.deadline, self._extra_time(run))
         except Failed as failed:
@@ -374,8 +367,8 @@ class Core:
     def _blame(self, server: Server, failed: Failed, run: Run) -> None:
         # A server is not at fault if the call has run out of time. An address that has never responded is blamed
         # anyway, because calls with short timeouts would otherwise all be spent on it.
-        if self._io.now() < run.deadline or server.may_lead_nowhere:
-            self._cluster.failed(server, failed, self._io.uptime())
+        if self.io.now() < run.deadline or server.may_lead_nowhere:
+            self._cluster.failed(server, failed, self.io.uptime())
 
     async def _follow(self, failed: Failed, run: Run) -> Next:
         """After a failed attempt: waits, and returns how to continue, or ends the call."""
@@ -386,9 +379,9 @@ class Core:
             raise run.error() from None
         pause = run.pause(failed, random.random())
         margin = min(RESEND_MARGIN, run.timeout / 4) if failed.waited_for_turn and run.is_write else 0.0
-        if self._io.now() + pause + margin >= run.deadline:
+        if self.io.now() + pause + margin >= run.deadline:
             raise run.error(gave_up_after=run.timeout) from None
-        await self._io.sleep(pause)
+        await self.io.sleep(pause)
         return following
 
 

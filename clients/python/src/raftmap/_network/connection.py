@@ -50,7 +50,7 @@ class Connection:
         self._channel: Channel | None = None
         self._ready = io.flag()
         self._is_retired = self._is_doubted = self._has_received = self._is_pinged = False
-        self._error: BaseException | None = None
+        self.error: BaseException | None = None
         self._received_at = io.now()
         #: Since when it has no request.
         self._idle_since = io.uptime()
@@ -61,7 +61,7 @@ class Connection:
     @property
     def has_room(self) -> bool:
         """Whether another request can be sent."""
-        is_usable = not (self._error or self._is_retired or self._is_doubted or self._is_old or self._http.is_exhausted)
+        is_usable = not (self.error or self._is_retired or self._is_doubted or self._is_old or self._http.is_exhausted)
         return is_usable and len(self._exchanges) < self._http.streams_max
 
     @property
@@ -82,17 +82,9 @@ class Connection:
         return self._is_retired or (self._is_doubted and self._io.now() >= self._turn_until)
 
     @property
-    def error(self) -> BaseException | None:
-        return self._error
-
-    @property
     def is_responsive(self) -> bool:
         """Whether no ping awaits its response."""
-        return not (self._error or self._is_pinged)
-
-    @property
-    def is_over(self) -> bool:
-        return self._error is not None
+        return not (self.error or self._is_pinged)
 
     async def open(self, channel: Channel, until: float) -> None:
         """Begins, and waits until TLS is established."""
@@ -105,8 +97,8 @@ class Connection:
         channel.flush()
         if self._tls:
             await self._ready.wait(until - self._io.now())
-            if self._error:
-                raise self._error
+            if self.error:
+                raise self.error
             if not self._tls.is_ready:
                 raise TimeoutError
 
@@ -212,7 +204,7 @@ class Connection:
     def ping(self) -> None:
         """Asks the server for a sign of life, unless an earlier ping still awaits one."""
         with self.lock:
-            if self._error or self._is_pinged:
+            if self.error or self._is_pinged:
                 return
             self._is_pinged = True
             self._http.ping()
@@ -259,7 +251,7 @@ class Connection:
             self._flush()
         if self._dropped:
             self._end_dropped()
-        if self._error:
+        if self.error:
             self.close()
 
     def lost(self, error: OSError | None) -> None:
@@ -278,7 +270,7 @@ class Connection:
                     self._fail(TimeoutError())
                 self._awake_since = -1.0
             self._is_retired |= self._is_old
-            is_over = self._error or self._is_done
+            is_over = self.error or self._is_done
         if is_over:
             self.close()
 
@@ -350,9 +342,9 @@ class Connection:
 
     def _fail(self, error: BaseException) -> None:
         """Nothing more can be sent or received."""
-        if self._error:
+        if self.error:
             return
-        self._error = error
+        self.error = error
         self._ready.set()
         for exchange in self._exchanges.values():
             exchange.error = error

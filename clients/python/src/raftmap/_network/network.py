@@ -282,7 +282,7 @@ class Network:
         """A connection with room for a request: one that is there, or a new one."""
         while True:
             with self._lock:
-                connections = [each for each in self._connections.get(server, []) if not each.is_over]
+                connections = [each for each in self._connections.get(server, []) if not each.error]
                 for connection in connections:
                     if connection.has_room:
                         return connection

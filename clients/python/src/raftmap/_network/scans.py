@@ -23,16 +23,20 @@ class Scans:
     def __init__(self, network: Network, io: Io, attempt_timeout: float) -> None:
         self._network, self._io, self._attempt_timeout = network, io, attempt_timeout
 
-    async def load(self, request: bytes, server: Server, run: Run, extra: float) -> Pages:
-        """Reads all entries."""
-        return await self._unpaced(request, server, run, extra, math.inf)
+    async def load(
+        self, request: bytes, server: Server, run: Run, extra: float, ahead_bytes: float = math.inf
+    ) -> Pages:
+        """Reads all entries, or the first `ahead_bytes` of them."""
+        pages = Pages(await self._post("Map/Scan", request, server, run.deadline, extra))
+        await pages.load(ahead_bytes, run.deadline)
+        return pages
 
     async def open(self, request: bytes, server: Server, run: Run, extra: float) -> Pages:
         """Reads the first entries."""
         if self._io.uptime() < server.unpaced_until:
-            return await self._unpaced(request, server, run, extra, SCAN_AHEAD_BYTES)
+            return await self.load(request, server, run, extra, SCAN_AHEAD_BYTES)
         if not (pages := await self._paced(request, server, run, extra)):
-            pages = await self._unpaced(request, server, run, extra, SCAN_AHEAD_BYTES)
+            pages = await self.load(request, server, run, extra, SCAN_AHEAD_BYTES)
             server.unpaced_until = self._io.uptime() + UNPACED_FOR
         return pages
 
@@ -59,11 +63,6 @@ class Scans:
             if failed.is_refused_by_proxy or stream.is_stalled:
                 return None
             raise
-        return pages
-
-    async def _unpaced(self, request: bytes, server: Server, run: Run, extra: float, ahead_bytes: float) -> Pages:
-        pages = Pages(await self._post("Map/Scan", request, server, run.deadline, extra))
-        await pages.load(ahead_bytes, run.deadline)
         return pages
 
     async def _post(

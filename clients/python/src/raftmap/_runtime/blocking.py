@@ -264,14 +264,11 @@ class BlockingFlag:
 
 
 class BlockingIo(Io):
-    def gate(self, places: int) -> BlockingGate:
-        return BlockingGate(places)
-
-    def admission(self, places: int) -> BlockingAdmission:
-        return BlockingAdmission(places)
-
-    def flag(self) -> BlockingFlag:
-        return BlockingFlag()
+    gate = staticmethod(BlockingGate)
+    admission = staticmethod(BlockingAdmission)
+    flag = staticmethod(BlockingFlag)
+    now = staticmethod(now)
+    uptime = staticmethod(uptime)
 
     async def resolve(self, host: str, port: int, until: float) -> list[Address]:
         if address := literal(host, port):
@@ -307,6 +304,3 @@ class BlockingIo(Io):
 
     async def clean_up(self, work: Coroutine[Any, Any, None]) -> None:
         await work
-
-    now = staticmethod(now)
-    uptime = staticmethod(uptime)

@@ -181,10 +181,10 @@ class AsyncioChannel:
 
 
 class Places[T]:
-    """A limited number of places, and the queue for them. `T` is what the owner notes about a task that waits."""
+    """A limited number of places, and the queue for them. `T` is what a subclass notes about a task that waits."""
 
-    def __init__(self, count: int) -> None:
-        self._free = count
+    def __init__(self, places: int) -> None:
+        self._free = places
         #: In order of arrival. A task leaves the queue when its future is set to `False`.
         self.waiting: OrderedDict[asyncio.Future[bool], T] = OrderedDict()
 
@@ -201,12 +201,12 @@ class Places[T]:
             return await waiter
         except asyncio.CancelledError:
             if not waiter.cancelled() and waiter.result():
-                self.give()
+                self.leave()
             raise
         finally:
             self.waiting.pop(waiter, None)
 
-    def give(self) -> None:
+    def leave(self) -> None:
         while self.waiting:
             waiter, _ = self.waiting.popitem(last=False)
             if not waiter.done():
@@ -215,36 +215,30 @@ class Places[T]:
         self._free += 1
 
 
-class AsyncioGate:
+class AsyncioGate(Places[None]):
     """Cheaper than an `asyncio.Semaphore` with a time limit."""
 
-    def __init__(self, places: int) -> None:
-        self._places: Places[None] = Places(places)
-
     async def enter(self, until: float) -> bool:
-        if self._places.take_at_once():
+        if self.take_at_once():
             return True
         loop = asyncio.get_running_loop()
         waiter: asyncio.Future[bool] = loop.create_future()
         timer = Timer(loop, until - now(), _settle, waiter, False)
         try:
-            return await self._places.wait(waiter, None)
+            return await self.wait(waiter, None)
         finally:
             timer.cancel()
 
-    def leave(self) -> None:
-        self._places.give()
 
-
-class AsyncioAdmission:
+class AsyncioAdmission(Places[tuple[float, float]]):
     """Tens of thousands of calls can wait here. They share one timer, and cost nothing while the servers respond.
 
     A program that starts so many calls is busy for seconds, and reads no response meanwhile. That time does not count.
     """
 
     def __init__(self, places: int) -> None:
-        #: Notes when each call came, and its timeout.
-        self._places: Places[tuple[float, float]] = Places(places)
+        # It notes when each call came, and its timeout.
+        super().__init__(places)
         #: When the last check was, by the system's clock and by that of `_now`.
         self._checked_at, self._counted = now(), 0.0
         self._responded_at = 0.0
@@ -253,7 +247,7 @@ class AsyncioAdmission:
         self._is_checking = False
 
     async def admit(self, timeout: float) -> bool:
-        if self._places.take_at_once():
+        if self.take_at_once():
             try:
                 # Calls that were started together with this one use up none of its time.
                 await asyncio.sleep(0)
@@ -264,10 +258,7 @@ class AsyncioAdmission:
         self._shortest = min(self._shortest, timeout)
         if not self._is_checking:
             self._check_later()
-        return await self._places.wait(asyncio.get_running_loop().create_future(), (self._now(), timeout))
-
-    def leave(self) -> None:
-        self._places.give()
+        return await self.wait(asyncio.get_running_loop().create_future(), (self._now(), timeout))
 
     def responded(self) -> None:
         self._responded_at = self._now()
@@ -286,12 +277,12 @@ class AsyncioAdmission:
         counted = self._now()
         if counted >= self._responded_at + self._shortest:
             self._expire(counted)
-        if self._places.waiting:
+        if self.waiting:
             self._check_later()
 
     def _expire(self, counted: float) -> None:
         self._shortest = math.inf
-        for waiter, (came, timeout) in self._places.waiting.items():
+        for waiter, (came, timeout) in self.waiting.items():
             if counted >= max(came, self._responded_at) + timeout:
                 _settle(waiter, False)
             else:
@@ -332,15 +323,11 @@ def _settle(waiting: asyncio.Future[bool], result: bool) -> None:
 
 class AsyncioIo(Io):
     has_event_loop = True
-
-    def gate(self, places: int) -> AsyncioGate:
-        return AsyncioGate(places)
-
-    def admission(self, places: int) -> AsyncioAdmission:
-        return AsyncioAdmission(places)
-
-    def flag(self) -> AsyncioFlag:
-        return AsyncioFlag()
+    gate = staticmethod(AsyncioGate)
+    admission = staticmethod(AsyncioAdmission)
+    flag = staticmethod(AsyncioFlag)
+    now = staticmethod(now)
+    uptime = staticmethod(uptime)
 
     async def resolve(self, host: str, port: int, until: float) -> list[Address]:
         if address := literal(host, port):
@@ -374,6 +361,3 @@ class AsyncioIo(Io):
         task = _start(work)
         await _outlast(task)
         task.result()
-
-    now = staticmethod(now)
-    uptime = staticmethod(uptime)

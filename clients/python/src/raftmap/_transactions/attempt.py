@@ -52,10 +52,6 @@ class Attempt:
         await self.reads.get(coding.name, {place: None for place, _ in places if place not in self.slots and place[1]})
         return [self._slot(coding, place, key, self.reads.found.get(place)) for place, key in places]
 
-    def value(self, coding: Coding[Any, Any], slot: Slot) -> Any:
-        """Returns the value of a key that exists. Each read returns the same object."""
-        return self.slots.value(coding, slot)
-
     def put(self, coding: Coding[Any, Any], key: Any, value: Any, ttl_ms: int, *, replaces: bool = False) -> None:
         place = self._begin_write(coding, key)
         self.slots.put(coding, place, key, value, ttl_ms, replaces=replaces)

@@ -31,7 +31,7 @@ class View[K: Key, V]:
 
     async def _get_many(self, keys: Iterable[K], default: Any) -> list[Any]:
         slots = await self._attempt.load(self._coding, several(keys))
-        return [self._attempt.value(self._coding, slot) if slot.exists else default for slot in slots]
+        return [self._attempt.slots.value(self._coding, slot) if slot.exists else default for slot in slots]
 
     async def _get(self, key: K, default: Any) -> Any:
         (value,) = await self._get_many([key], default)
@@ -100,7 +100,7 @@ class View[K: Key, V]:
 
     def _read_item(self, listed: Listed) -> tuple[K, V]:
         key = self._read_key(listed)
-        return key, self._attempt.value(self._coding, self._attempt.open(self._coding, key, listed))
+        return key, self._attempt.slots.value(self._coding, self._attempt.open(self._coding, key, listed))
 
     def _read_value(self, listed: Listed) -> V:
         return self._read_item(listed)[1]
