@@ -18,6 +18,7 @@ from contextlib import ExitStack, suppress
 from typing import NamedTuple
 
 from .._runtime.clock import now
+from .._runtime.forks import renew_in_children
 from .server_program import HOW_TO_INSTALL, find_program
 
 #: Seconds to start, and to stop. Generous, because a busy machine must not fail a test.
@@ -62,7 +63,7 @@ class ServerProcess:
         finally:
             self._release()
 
-    def abandon(self) -> None:
+    def _renew(self) -> None:
         """In a forked process, which must neither stop its parent's server nor keep it running."""
         # The log stays open: with gevent, this process may be about to become the server.
         self._socket.close()
@@ -77,6 +78,7 @@ class ServerProcess:
         self._socket, theirs = socket.socketpair()
         self._files.enter_context(self._socket)
         _running.add(self)
+        renew_in_children(self)
         with theirs:
             # gevent and `socket.setdefaulttimeout` make sockets non-blocking.
             os.set_blocking(theirs.fileno(), True)
@@ -147,13 +149,3 @@ def _stop_all() -> None:
     with ExitStack() as stops:
         for process in list(_running):
             stops.callback(process.stop)
-
-
-def _abandon_all() -> None:
-    for process in list(_running):
-        process.abandon()
-
-
-# Windows has no fork.
-if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_abandon_all)
