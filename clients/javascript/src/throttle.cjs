@@ -5,7 +5,7 @@
 
 "use strict";
 
-const { Semaphore } = require("./waiting.cjs");
+const { List } = require("./list.cjs");
 const { Watchdog } = require("./watchdog.cjs");
 
 const BYTES_MAX = 8 << 20;
@@ -14,7 +14,9 @@ const CALLS_MAX = 200;
 /** @typedef {import("./waiting.cjs").Limit} Limit */
 
 class Throttle {
-  #semaphore = new Semaphore(BYTES_MAX);
+  #free = BYTES_MAX;
+  /** @type {List<{ share: number, resolve: (value?: unknown) => void, isAdmitted: boolean }>} */
+  #waiting = new List();
   #watchdog = new Watchdog(`${CALLS_MAX} other calls of this client`);
 
   /** What a call with a request of so many bytes takes up. @param {number} bytes */
@@ -24,7 +26,9 @@ class Throttle {
 
   /** Takes a share if that needs no wait. @param {number} share */
   takeAtOnce(share) {
-    return this.#semaphore.takeAtOnce(share);
+    if (this.#waiting.first || share > this.#free) return false;
+    this.#free -= share;
+    return true;
   }
 
   /**
@@ -33,13 +37,29 @@ class Throttle {
    * @param {number} timeoutMs
    * @param {Limit} limit
    */
-  take(share, timeoutMs, limit) {
-    return this.#watchdog.wait(this.#semaphore.take(share, limit), timeoutMs, limit);
+  async take(share, timeoutMs, limit) {
+    if (this.takeAtOnce(share)) return;
+    const { promise, resolve } = Promise.withResolvers();
+    const waiter = { share, resolve, isAdmitted: false };
+    const item = this.#waiting.add(waiter);
+    try {
+      await this.#watchdog.wait(limit.wait(promise), timeoutMs, limit);
+    } catch (error) {
+      this.#waiting.delete(item);
+      this.end(waiter.isAdmitted ? share : 0);
+      throw error;
+    }
   }
 
-  /** @param {number} share */
+  /** Returns a share, and admits the waiters that fit now. @param {number} share */
   end(share) {
-    this.#semaphore.give(share);
+    this.#free += share;
+    for (let next = this.#waiting.first; next && next.share <= this.#free; next = this.#waiting.first) {
+      this.#waiting.deleteFirst();
+      this.#free -= next.share;
+      next.isAdmitted = true;
+      next.resolve();
+    }
   }
 
   /** A server has answered a call. */

@@ -189,52 +189,6 @@ class Notifier {
   }
 }
 
-/** Limits what is in progress at the same time. Others wait, in order of arrival. */
-class Semaphore {
-  #free;
-  /** @type {List<{ share: number, resolve: (value?: unknown) => void, isAdmitted: boolean }>} */
-  #waiting = new List();
-
-  /** @param {number} size */
-  constructor(size) {
-    this.#free = size;
-  }
-
-  /** Takes a share if that needs no wait. @param {number} share */
-  takeAtOnce(share) {
-    if (this.#waiting.first || share > this.#free) return false;
-    this.#free -= share;
-    return true;
-  }
-
-  /** @param {number} share @param {Limit} limit */
-  async take(share, limit) {
-    if (this.takeAtOnce(share)) return;
-    const { promise, resolve } = Promise.withResolvers();
-    const waiter = { share, resolve, isAdmitted: false };
-    const item = this.#waiting.add(waiter);
-    try {
-      await limit.wait(promise);
-    } catch (error) {
-      this.#waiting.delete(item);
-      this.give(waiter.isAdmitted ? share : 0);
-      throw error;
-    }
-  }
-
-  /** Returns a share, and admits the waiters that fit now. @param {number} share */
-  give(share) {
-    this.#free += share;
-    for (let next = this.#waiting.first; next && next.share <= this.#free; next = this.#waiting.first) {
-      this.#waiting.deleteFirst();
-      this.#free -= next.share;
-      next.isAdmitted = true;
-      next.resolve();
-    }
-  }
-}
-
 exports.Limit = Limit;
 exports.Notifier = Notifier;
-exports.Semaphore = Semaphore;
 exports.stopOnAbort = stopOnAbort;

@@ -1,6 +1,5 @@
 export { Limit };
 export { Notifier };
-export { Semaphore };
 export { stopOnAbort };
 import { Failed } from "./attempts.cjs";
 /**
@@ -47,16 +46,4 @@ declare class Notifier {
     /** Resolves at the next `notify`. @returns {Promise<void>} */
     next(): Promise<void>;
     notify(): void;
-}
-/** Limits what is in progress at the same time. Others wait, in order of arrival. */
-declare class Semaphore {
-    #private;
-    /** @param {number} size */
-    constructor(size: number);
-    /** Takes a share if that needs no wait. @param {number} share */
-    takeAtOnce(share: number): boolean;
-    /** @param {number} share @param {Limit} limit */
-    take(share: number, limit: Limit): Promise<void>;
-    /** Returns a share, and admits the waiters that fit now. @param {number} share */
-    give(share: number): void;
 }

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import { setImmediate as nextRound, setTimeout as sleep } from "node:timers/promises";
 import { Throttle } from "../../src/throttle.cjs";
-import { Limit, Semaphore } from "../../src/waiting.cjs";
+import { Limit } from "../../src/waiting.cjs";
 
 const endless = () => new Limit(Infinity, "stop");
 
@@ -28,12 +28,12 @@ async function answerFor(throttle, ms) {
 
 /** The processor time to let 500 in from a queue of this length: the least of several tries. @param {number} length */
 function microsToEnter(length) {
-  const semaphore = new Semaphore(0);
+  const { throttle } = taken();
   const limit = endless();
-  for (let count = 0; count < length; count++) void semaphore.take(1, limit);
+  for (let count = 0; count < length; count++) void throttle.take(1, Infinity, limit);
   return Math.min(...Array.from({ length: 8 }, () => {
     const before = process.cpuUsage();
-    semaphore.give(500);
+    throttle.end(500);
     const { user, system } = process.cpuUsage(before);
     return user + system;
   }));
@@ -45,17 +45,17 @@ test("an admission costs the same, however many calls wait", () => {
 });
 
 test("calls are admitted in order, without those that left", async () => {
-  const semaphore = new Semaphore(0);
+  const { throttle } = taken();
   const limits = [endless(), endless(), endless(), endless()];
   const entered = [];
-  const calls = limits.map((limit, at) => semaphore.take(1, limit).then(() => entered.push(at), () => {}));
+  const calls = limits.map((limit, at) => throttle.take(1, Infinity, limit).then(() => entered.push(at), () => {}));
   for (const at of [1, 3]) limits[at].stop(new Error("left"));
   await nextRound();
-  semaphore.give(3);
+  throttle.end(3);
   await Promise.all(calls);
   assert.deepEqual(entered, [0, 2]);
-  await semaphore.take(1, endless());
-  assert.equal(semaphore.takeAtOnce(1), false);
+  await throttle.take(1, Infinity, endless());
+  assert.equal(throttle.takeAtOnce(1), false);
 });
 
 test("calls that wait are not checked while the servers answer", async () => {
