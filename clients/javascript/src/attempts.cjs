@@ -122,7 +122,6 @@ const wasHeld = ({ code, field }) => code === "OVERLOADED" && field === "turn";
 /** The attempts of one call. */
 class Attempts {
   #isWrite;
-  #timeoutMs;
   #attemptTimeoutMs;
   #deadline;
   #sent = 0;
@@ -136,14 +135,10 @@ class Attempts {
   /** @param {{ now: number, isWrite: boolean, timeoutMs: number, attemptTimeoutMs: number }} call */
   constructor({ now, isWrite, timeoutMs, attemptTimeoutMs }) {
     this.#isWrite = isWrite;
-    this.#timeoutMs = Math.min(timeoutMs, TIMEOUT_MAX);
+    /** How long the call may take. @readonly */
+    this.timeoutMs = Math.min(timeoutMs, TIMEOUT_MAX);
     this.#attemptTimeoutMs = attemptTimeoutMs;
-    this.#deadline = now + this.#timeoutMs;
-  }
-
-  /** How long the call may take. */
-  get timeoutMs() {
-    return this.#timeoutMs;
+    this.#deadline = now + this.timeoutMs;
   }
 
   /** Whether no server has been asked yet. */
@@ -188,7 +183,7 @@ class Attempts {
     // In a new session, the servers would not recognize the write, and could apply it twice.
     if (next === "new session" && this.#maybeApplied) return undefined;
     const pauseMs = next === "stop" ? 0 : this.#pause(failed, chance);
-    const marginMs = wasHeld(failed.facts) ? Math.min(HELD_MARGIN, this.#timeoutMs / 4) : 0;
+    const marginMs = wasHeld(failed.facts) ? Math.min(HELD_MARGIN, this.timeoutMs / 4) : 0;
     this.#isOutOfTime = now + pauseMs + marginMs >= this.#deadline;
     return this.#isOutOfTime || next === "stop" ? undefined : pauseMs;
   }
@@ -210,7 +205,7 @@ class Attempts {
     const reported = this.#reported ?? new Failed("the call was not tried");
     const { next, server, code, field, limit, cause } = reported.facts;
     const gaveUp = this.#isOutOfTime && !(reported.facts.isTimeout && next === "stop");
-    const reason = gaveUp ? `${reported.message}; gave up after ${this.#timeoutMs} ms` : reported.message;
+    const reason = gaveUp ? `${reported.message}; gave up after ${this.timeoutMs} ms` : reported.message;
     const facts = { reason, code, field, limit, server, attempts: this.#sent, isFinal: next === "end", cause };
     return new (this.#maybeApplied ? OutcomeUnknown : NotApplied)(facts);
   }

@@ -7,6 +7,7 @@ const { freshness, rangeMessage } = require("./data.cjs");
 const { NotApplied, OutcomeUnknown } = require("./errors.cjs");
 const { Ranges } = require("./ranges.cjs");
 const { Scope } = require("./runner.cjs");
+const { Sessions } = require("./sessions.cjs");
 
 /** @typedef {import("./typed/store.cjs").RequestOptions} CallOptions */
 /** @typedef {import("./runner.cjs").Message} Message */
@@ -156,7 +157,7 @@ class Calls {
     const runner = this.#runner;
     const message = this.#addressed(request);
     const { waitMs = 0 } = message;
-    const sessions = waitMs > 0 ? runner.waiting.pop() ?? runner.newSessions() : runner.sessions;
+    const sessions = waitMs > 0 ? runner.waiting.pop() ?? new Sessions(runner.network) : runner.sessions;
     /** @type {{ place?: import("./sessions.cjs").Place }} */
     const taken = {};
     const end = () => {

@@ -265,4 +265,3 @@ exports.put = put;
 exports.putMessage = putMessage;
 exports.rangeMessage = rangeMessage;
 exports.toBytes = toBytes;
-exports.valueMessage = valueMessage;

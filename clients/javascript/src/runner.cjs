@@ -78,17 +78,13 @@ class Runner {
     this.#refusal = refusalFor(endpoints);
     this.network = new Network(endpoints, { credentials, discover });
     this.defaults = { timeoutMs, attemptTimeoutMs };
-    this.sessions = this.newSessions();
+    this.sessions = new Sessions(this.network);
     /**
      * Idle sessions for writes that wait at their server. Such a write needs a session of its own, because it would hold back the later
      * writes of a shared one.
      * @type {Sessions[]}
      */
     this.waiting = [];
-  }
-
-  newSessions() {
-    return new Sessions(this.network);
   }
 
   get isClosed() {

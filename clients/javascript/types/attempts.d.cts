@@ -66,6 +66,8 @@ declare const wasHeld: ({ code, field }: {
 /** The attempts of one call. */
 declare class Attempts {
     #private;
+    /** How long the call may take. @readonly */
+    readonly timeoutMs: number;
     /** @param {{ now: number, isWrite: boolean, timeoutMs: number, attemptTimeoutMs: number }} call */
     constructor({ now, isWrite, timeoutMs, attemptTimeoutMs }: {
         now: number;
@@ -73,8 +75,6 @@ declare class Attempts {
         timeoutMs: number;
         attemptTimeoutMs: number;
     });
-    /** How long the call may take. */
-    get timeoutMs(): number;
     /** Whether no server has been asked yet. */
     get isFirst(): boolean;
     /** Whether the write may have been applied by an earlier attempt, or may still be. */

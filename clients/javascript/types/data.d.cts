@@ -17,7 +17,6 @@ export { put };
 export { putMessage };
 export { rangeMessage };
 export { toBytes };
-export { valueMessage };
 export type Data = string | Uint8Array;
 export type Bytes = typeof globalThis extends {
     Buffer: {
@@ -40,8 +39,6 @@ export type Bytes = typeof globalThis extends {
 declare function toBytes(data: Data, what: string): Bytes;
 /** @param {Data} key */
 declare const keyMessage: (key: Data) => string;
-/** @param {Data} value */
-declare const valueMessage: (value: Data) => string;
 /** What all calls take. */
 declare const CALL_OPTIONS: string[];
 declare const READ_OPTIONS: string[];

@@ -27,12 +27,9 @@ function readFile(path, folder) {
 
 /** The clients that a folder has keys of. @param {string} folder */
 function namesIn(folder) {
-  try {
-    const keys = readdirSync(folder).filter((file) => /^(?!ca\.|node-).+\.key$/.test(file));
-    return keys.map((file) => file.slice(0, -".key".length)).sort();
-  } catch {
-    return [];
-  }
+  const files = unlessFailing(() => readdirSync(folder)) ?? [];
+  const keys = files.filter((file) => /^(?!ca\.|node-).+\.key$/.test(file));
+  return keys.map((file) => file.slice(0, -".key".length)).sort();
 }
 
 /** Decodes UTF-8, without the byte-order mark that some editors write. @param {string | Uint8Array} data */

@@ -6,6 +6,7 @@ const { accessSync, constants, statSync } = require("node:fs");
 const { createRequire } = require("node:module");
 const { delimiter, join, resolve } = require("node:path");
 const process = require("node:process");
+const { unlessFailing } = require("../errors.cjs");
 
 const HOW_TO_INSTALL = `Get the program in one of these ways (see docs/install.md in raftmap's repository):
 - On Linux, with the release files in your project's folder: npm install --save-dev ./raftmap-server-*.tgz
@@ -37,12 +38,7 @@ function findProgram() {
 /** Looks in the project first: a client that is installed as a link cannot see its packages. @returns {{ program(): string } | undefined} */
 function serverPackage() {
   for (const load of [createRequire(resolve("package.json")), createRequire(__filename)]) {
-    try {
-      load.resolve("raftmap-server");
-    } catch {
-      continue;
-    }
-    return load("raftmap-server");
+    if (unlessFailing(() => load.resolve("raftmap-server"))) return load("raftmap-server");
   }
   return undefined;
 }
