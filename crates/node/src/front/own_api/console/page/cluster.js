@@ -103,7 +103,6 @@ function memberOf(id, { by, leader, commit, own, led, seen }) {
     awayMs,
     term: said(own?.term),
     log: isHeard ? number(told.lastLogIndex) : null,
-    commit: said(own?.commitIndex),
     applied: said(own?.appliedIndex),
     lag: isHeard ? lag : null,
     syncUs: said(own?.logWriteP99Us) || null,

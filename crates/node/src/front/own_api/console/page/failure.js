@@ -22,9 +22,9 @@ const REFUSALS = {
 
 /** A failed call. Its code is one of map.proto, or `LOST`, `STOPPED` or `RENEWED`. */
 export class Failure extends Error {
-  constructor({ code, maybeApplied, reason, field = '', limit = 0, retryAfterMs = 0 }) {
+  constructor({ code, maybeApplied, reason, limit = 0, retryAfterMs = 0 }) {
     super(reason);
-    Object.assign(this, { code, maybeApplied, reason, field, limit, retryAfterMs });
+    Object.assign(this, { code, maybeApplied, reason, limit, retryAfterMs });
   }
 
   /** Whether the same read would fail again, until the user or an operator acts. */
@@ -96,7 +96,6 @@ function read(bytes) {
     reason: found[1] ?? '',
     maybeApplied: found[2] !== 1,
     code: CODES[found[4] ?? 0] ?? CODES[0],
-    field: found[5] ?? '',
     limit: found[6] ?? 0,
     retryAfterMs: found[7] ?? 0,
   };

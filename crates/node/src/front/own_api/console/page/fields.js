@@ -5,7 +5,7 @@ import { expiryText } from './cluster-time.js';
 import { el, setText } from './dom.js';
 import { UNCHANGED } from './write.js';
 
-const SPELLINGS = { text: 'text', hex: 'hex', base64: 'base64' };
+const SPELLINGS = ['text', 'hex', 'base64'];
 /** Messages for invalid and missing input. */
 export const MALFORMED = {
   text: 'These bytes cannot be edited as text.',
@@ -25,7 +25,7 @@ export class BytesField {
     this.input.value = draft?.text ?? encode(bytes, this.spelling);
     this.error = el('p', { class: 'field-error', id: `${id}-error`, role: 'alert' });
     this.chooser = el('select', { 'aria-label': `Encoding of the ${label.toLowerCase()}`, change: () => this.respell() },
-      Object.entries(SPELLINGS).map(([value, name]) => el('option', { value, selected: value === this.spelling }, name)));
+      SPELLINGS.map((value) => el('option', { value, selected: value === this.spelling }, value)));
     this.extras = el('span', { class: 'field-extras' }, this.chooser);
     this.element = el('div', { class: 'field' },
       el('div', { class: 'field-head' }, el('label', { for: id }, label), this.extras), this.input, this.error);

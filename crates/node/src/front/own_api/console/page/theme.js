@@ -4,7 +4,6 @@
 (() => {
   const STORED = 'raftmap-theme';
   const THEMES = ['system', 'light', 'dark'];
-  const NAMES = { system: 'system', light: 'light', dark: 'dark' };
   let theme = localStorage.getItem(STORED);
   if (!THEMES.includes(theme)) theme = 'system';
 
@@ -12,7 +11,7 @@
     document.documentElement.dataset.theme = theme;
     const button = document.getElementById('theme');
     if (!button) return;
-    const label = `Theme: ${NAMES[theme]}`;
+    const label = `Theme: ${theme}`;
     button.setAttribute('aria-label', label);
     button.title = `${label} (t)`;
   }
@@ -24,7 +23,7 @@
       theme = THEMES[(THEMES.indexOf(theme) + 1) % THEMES.length];
       localStorage.setItem(STORED, theme);
       show();
-      document.getElementById('announcer').textContent = `Theme: ${NAMES[theme]}`;
+      document.getElementById('announcer').textContent = `Theme: ${theme}`;
     });
   });
 })();

@@ -19,7 +19,7 @@ export const HISTORY_MS = 15 * 60_000;
  * known state of the cluster; `seenAt`: its time. `since`: when the phase started. `histories`: measurements of the
  * servers since the previous request, `{ id, samples }`. `summary`: what the server of this page stores.
  */
-export const state = { phase: 'starting', since: Date.now(), view: null, summary: null, seenAt: 0, histories: [], failure: null, retryAt: 0 };
+export const state = { phase: 'starting', since: Date.now(), view: null, summary: null, seenAt: 0, histories: [], failure: null };
 
 const listeners = [];
 let wake = () => {};
@@ -42,7 +42,6 @@ export async function start() {
     const backoff = Math.min(PAUSE_MAX_MS, EVERY_MS * 2 ** Math.max(0, failures - 1));
     const interval = state.phase === 'unauthenticated' ? SIGNED_OUT_MS : backoff;
     const pause = Math.max(EVERY_MS / 4, interval - (performance.now() - began));
-    state.retryAt = failures > 0 ? Date.now() + pause : 0;
     listeners.forEach((listener) => listener(state));
     await new Promise((done) => {
       wake = done;
