@@ -82,22 +82,14 @@ export function startsWith(bytes, prefix) {
 
 /** The first key after all keys with `prefix`; empty if there is none, so that the range has no end. */
 export function endOfPrefix(prefix) {
-  const end = Uint8Array.from(prefix);
-  for (let length = end.length; length > 0; length -= 1) {
-    if (end[length - 1] < 255) {
-      end[length - 1] += 1;
-      return end.subarray(0, length);
-    }
-  }
-  return new Uint8Array();
+  const last = prefix.findLastIndex((byte) => byte < 255);
+  const end = prefix.slice(0, last + 1);
+  if (last >= 0) end[last] += 1;
+  return end;
 }
 
 /** The key that directly follows `key`. */
-export function next(key) {
-  const behind = new Uint8Array(key.length + 1);
-  behind.set(key);
-  return behind;
-}
+export const next = (key) => new Uint8Array([...key, 0]);
 
 /** Characters that are invisible, look like a space, or change the text direction. */
 const UNSEEN = /[\p{Default_Ignorable_Code_Point}\p{Zl}\p{Zp}\u2800\ufff9-\ufffb]|(?! )\p{Zs}/gu;

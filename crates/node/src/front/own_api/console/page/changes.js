@@ -11,7 +11,11 @@ const WAIT_MS = 20_000;
 export const POLL_MS = 2000;
 const UNSEEN_MS = 250;
 
-const sleep = (ms) => new Promise((done) => setTimeout(done, ms));
+/** Waits for `ms`, or until `signal` is aborted. */
+export const sleep = (ms, signal) => new Promise((done) => {
+  setTimeout(done, ms);
+  signal?.addEventListener('abort', done, { once: true });
+});
 
 /** Waits for `ms`, and then until the keys are in sight. A hidden page would occupy connections that others may need. */
 export async function pause(ms) {

@@ -51,17 +51,12 @@ const absent = (map, key) => ({ map, key, value: new Uint8Array(), revision: '0'
  * `done({ map, key, isRemoved })` is called once it is written.
  */
 export function create(map, prefix, listed, done) {
-  resume({ ...absent(map, null), prefix, listed }, done);
+  edit({ ...absent(map, null), prefix, listed }, done);
 }
 
 /** Creates this key, if it still does not exist. */
 export function createKey(map, key, done) {
-  resume(absent(map, key), done);
-}
-
-/** Changes an entry, if it still has this revision. */
-export function edit(entry, done) {
-  resume(entry, done);
+  edit(absent(map, key), done);
 }
 
 /** Changes only the expiry of an entry. Its revision does not matter, because that of a busy queue changes all the time. */
@@ -173,8 +168,8 @@ function openForm(base, done, fields = null) {
   return task;
 }
 
-/** Opens the form with the unsaved text for this key, if there is any. */
-function resume(base, done) {
+/** Changes an entry, if it still has this revision. The form has the unsaved text for this key, if there is any. */
+export function edit(base, done) {
   const draft = draftOf(base);
   if (!draft || isWritten(draft, base)) {
     dropDraft(base);
@@ -276,7 +271,8 @@ async function submit(event, task) {
   const asked = task.failed ?? task.write();
   if (!asked) return;
   work = new AbortController();
-  begin(task);
+  task.place.replaceChildren();
+  setBusy(task, true);
   try {
     const { signal } = work;
     const isChecked = asked.operation.put && !task.failed && !task.isConfirmed;
@@ -284,7 +280,7 @@ async function submit(event, task) {
     const answer = doubts.length > 0 || signal.aborted ? null : await asked.run({ signal, waiting: (failure) => wait(task, failure) });
     if (answer?.current) await syncClusterTime();
     work = null;
-    end(task);
+    setBusy(task, false);
     if (doubts.length > 0) question(task, doubts);
     if (!answer) return;
     if (!answer.succeeded) task.onConflict(answer.current);
@@ -293,29 +289,21 @@ async function submit(event, task) {
     else finish(task, `Saved at revision ${grouped(answer.revision)}.`);
   } catch (failure) {
     work = null;
-    end(task);
+    setBusy(task, false);
     if (!(failure instanceof Failure)) throw failure;
     refuse(task, asked, failure);
   }
 }
 
-function begin(task) {
-  task.place.replaceChildren();
-  task.submitter.disabled = true;
-  task.fields.forEach((field) => setFixed(field, true));
-  setText(dialog.querySelector('.cancel'), 'Stop waiting');
-}
-
-function end(task) {
-  task.submitter.disabled = false;
-  task.fields.forEach((field) => setFixed(field, false));
-  setText(dialog.querySelector('.cancel'), 'Cancel');
-}
-
-/** Enables or disables a field. Select elements do not support `readonly`. */
-function setFixed(field, isFixed) {
-  if (field.localName === 'select') field.disabled = isFixed;
-  else field.readOnly = isFixed;
+/** Disables the form while its write runs, or enables it again. */
+function setBusy(task, isBusy) {
+  task.submitter.disabled = isBusy;
+  for (const field of task.fields) {
+    // Select elements do not support `readonly`.
+    if (field.localName === 'select') field.disabled = isBusy;
+    else field.readOnly = isBusy;
+  }
+  setText(dialog.querySelector('.cancel'), isBusy ? 'Stop waiting' : 'Cancel');
 }
 
 function wait(task, failure) {

@@ -2,7 +2,7 @@
 
 import { decode, encode, isEqual, typedText } from './bytes.js';
 import { expiryText } from './cluster-time.js';
-import { el, setText } from './dom.js';
+import { el, setAttribute, setText } from './dom.js';
 import { UNCHANGED } from './write.js';
 
 const SPELLINGS = ['text', 'hex', 'base64'];
@@ -62,8 +62,7 @@ export class BytesField {
 
   complain(text) {
     setText(this.error, text);
-    if (text) this.input.setAttribute('aria-invalid', 'true');
-    else this.input.removeAttribute('aria-invalid');
+    setAttribute(this.input, 'aria-invalid', text !== '');
   }
 
   /** Converts the input to another encoding, if possible. */

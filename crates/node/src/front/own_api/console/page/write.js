@@ -3,6 +3,7 @@
 // first write. A retry with the same tag gets the first response again.
 
 import { call } from './call.js';
+import { sleep } from './changes.js';
 import { Failure } from './failure.js';
 import { toBase64 } from './bytes.js';
 import { described, entryOf, preview } from './map.js';
@@ -154,14 +155,4 @@ async function nextTag(signal) {
   session.sequence += 1;
   const sequence = String(session.sequence);
   return { sessionId: session.id, sequence, acknowledgedBelow: sequence };
-}
-
-async function sleep(ms, signal) {
-  await new Promise((done) => {
-    const timer = setTimeout(done, ms);
-    signal?.addEventListener('abort', () => {
-      clearTimeout(timer);
-      done();
-    }, { once: true });
-  });
 }
