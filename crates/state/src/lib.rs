@@ -101,7 +101,6 @@ pub use read::map_size::MapSize;
 pub use read::reader::{MapView, ReadError, Reader};
 pub use read::summarizer::Summarizer;
 pub use read::watcher::Watcher;
-pub use rows::applied_state::AppliedState;
 pub use rows::digest::{ContentDigest, Digest};
 pub use rows::records::{ClusterIdentity, Records, RecordsChange};
 pub use rows::scan::{KeyCount, ScanCursor};

@@ -19,15 +19,15 @@ use crate::model::time_offset::TimeOffset;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Applied {
     /// The cluster's feature level. It is the version of all rows, since this row is always read first.
-    pub(crate) level: u8,
+    pub level: u8,
     pub(crate) group: GroupId,
     pub position: LogPosition,
-    pub(crate) log_time_ms: u64,
+    pub log_time_ms: u64,
     pub(crate) running_digest: u128,
     /// At lower levels this equals log time and is not stored.
-    pub(crate) expiry: ExpiryTime,
+    pub expiry: ExpiryTime,
     /// Not stored at lower levels.
-    pub(crate) offset: TimeOffset,
+    pub offset: TimeOffset,
     /// The ID of the default map. Not stored at lower levels.
     pub default_map: MapId,
 }

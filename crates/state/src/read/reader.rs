@@ -18,7 +18,6 @@ use crate::model::command::{Member, MemberAddress};
 use crate::model::map_name::MapName;
 use crate::model::request::{Condition, Get, Scan};
 use crate::model::turn::MapRange;
-use crate::rows::applied_state::AppliedState;
 use crate::rows::lookup::{expiry_in, live_row, map_id, read_compared, read_membership};
 use crate::rows::records::{PublishedRecords, Records};
 use crate::rows::scan::{ElementsReader, Extras, KeyRows, ScanCursor, row_starts, visible_rows, whole_rows};
@@ -265,9 +264,8 @@ impl<E: Engine> Reader<E> {
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
-    pub fn applied(&self) -> Result<AppliedState, StateError> {
-        let (_, applied) = self.view()?;
-        Ok(applied.into())
+    pub fn applied(&self) -> Result<Applied, StateError> {
+        Applied::read(&self.engine.snapshot(), self.group)
     }
 
     /// Reads keys, all at one revision.

@@ -5,9 +5,8 @@
 //! | `lookup`, `scan` | read one key, or a range, from a snapshot |
 //! | `whole_hash` | lets such reads return a Redis hash as one value |
 //! | `overlay`, `digest` | collect the changes of a batch, and hash them |
-//! | `applied_state`, `expiry`, `kept`, `records` | one kind of row each: the applied position, deadlines, results for retries, facts about the cluster |
+//! | `expiry`, `kept`, `records` | one kind of row each: deadlines, results for retries, facts about the cluster |
 
-pub(crate) mod applied_state;
 pub(crate) mod digest;
 pub(crate) mod expiry;
 pub(crate) mod kept;

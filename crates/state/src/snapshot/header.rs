@@ -6,7 +6,6 @@ use raftmap_raft::{GroupId, LogIndex, Membership};
 use super::chunk::{self, Chunk, Kind};
 use super::error::SnapshotError;
 use crate::format::{Applied, decode_membership, encode_membership};
-use crate::rows::applied_state::AppliedState;
 
 /// The state that a snapshot contains.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -14,7 +13,7 @@ pub struct SnapshotHeader {
     /// The Raft group.
     pub group: GroupId,
     /// The last applied entry, with log time, running digest and feature level at that point.
-    pub applied: AppliedState,
+    pub applied: Applied,
     /// The members at that entry, and the index of the entry that set them. `None`: the initial members.
     pub membership: Option<(LogIndex, Membership)>,
 }
@@ -49,15 +48,7 @@ impl SnapshotHeader {
     }
 
     pub(super) fn new(applied: Applied, membership: Option<(LogIndex, Membership)>) -> Self {
-        Self { group: applied.group, applied: applied.into(), membership }
-    }
-
-    /// The corresponding row of the engine.
-    pub(super) fn applied_row(&self) -> Applied {
-        let AppliedState { position, log_time_ms, running_digest, level, expiry, offset, default_map } =
-            self.applied;
-        let (group, running_digest) = (self.group, running_digest.0);
-        Applied { level, group, position, log_time_ms, running_digest, expiry, offset, default_map }
+        Self { group: applied.group, applied, membership }
     }
 
     /// The encoded chunk, and the chain after it.
@@ -66,7 +57,7 @@ impl SnapshotHeader {
             self.membership.as_ref().map(|(index, membership)| encode_membership(*index, membership));
         let mut content =
             chunk::begin(Applied::bytes(self.applied.level) + membership.as_ref().map_or(0, Bytes::len));
-        content.put(self.applied_row().encode());
+        content.put(self.applied.encode());
         content.put(membership.unwrap_or_default());
         let mut chain = CHAIN;
         (chunk::seal(content, Kind::Header, NUMBER, 0, &mut chain), chain)

@@ -150,7 +150,7 @@ impl<I: Ingest> SnapshotInstall<I> {
         }
         // Before the first entry, the engine has no rows.
         let at_start = (rows == 0).then_some(Applied::start(self.header.group));
-        if self.seen.applied.or(at_start) != Some(self.header.applied_row()) {
+        if self.seen.applied.or(at_start) != Some(self.header.applied) {
             return Err(SnapshotError::HeaderContradicted("the applied position"));
         }
         if self.seen.membership != self.header.membership {
