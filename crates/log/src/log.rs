@@ -137,7 +137,6 @@ impl<D: Disk> Log<D> {
             base: found.base,
             last: found.index.last(),
             terms: found.index.terms().to_vec(),
-            segments: segments.uses(&found.index, 0),
             sizes: segments.sizes(&found.index, &found.next),
             memberships: found.memberships,
             highest_index: hard_state.stored().highest_index,
@@ -231,11 +230,6 @@ impl<D: Disk> Log<D> {
     /// See [`Self::write`].
     pub fn record_applied(&mut self, position: LogPosition) -> Result<(), LogError> {
         self.guarded(|log| log.applied.write(position))
-    }
-
-    /// Whether to call [`Self::mark`] when the log becomes idle.
-    pub fn needs_mark(&self) -> bool {
-        !self.marked
     }
 
     /// Returns the task that creates the next segment, if one is needed. Run it on a thread other than the writer's:

@@ -19,8 +19,6 @@ pub struct Recovered {
     pub last: LogPosition,
     /// The terms of all entries after the base, as runs in ascending order of index.
     pub terms: Vec<TermRun>,
-    /// The segments in use and those that are still to be removed, in ascending order.
-    pub segments: Vec<SegmentUse>,
     /// Some entries, in ascending order, each with the disk space from the base up to the entry after it, in bytes. The
     /// last one has the size of the whole log. Empty without entries.
     pub sizes: Vec<(LogIndex, u64)>,

@@ -72,11 +72,6 @@ impl LogIndex {
     pub fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
     }
-
-    #[must_use]
-    pub fn plus(self, distance: u64) -> Self {
-        Self(self.0 + distance)
-    }
 }
 
 impl GroupId {

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftmap_raft::{Entry, GroupId, Payload};
-use raftmap_state::{Body, Command, Engine, MemoryEngine, RowChange, Scan, StateMachine};
+use raftmap_state::{MapName, Body, Command, Engine, MemoryEngine, RowChange, Scan, StateMachine};
 
 /// The group of the state machine. Rows may name another one.
 const GROUP: GroupId = GroupId(1);
@@ -45,7 +45,7 @@ fn rows(mut bytes: &[u8]) -> Vec<RowChange> {
 
 fn read_all(machine: &StateMachine<MemoryEngine>) {
     let all = Scan { start: Bytes::new(), end: Bytes::new(), limit: 0, reverse: false, keys_only: false };
-    if let Ok(mut cursor) = machine.reader().scan(&all) {
+    if let Ok(mut cursor) = machine.reader().scan_map(&MapName::default(), &all) {
         let _unreadable = cursor.next_page(u64::MAX);
     }
 }

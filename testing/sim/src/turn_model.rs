@@ -77,7 +77,7 @@ impl TurnTakers {
     pub(crate) fn commit(&mut self, entry: &Entry) -> Result<Option<bool>, Violation> {
         let result = self.machine.apply(std::slice::from_ref(entry))?.remove(0).result;
         let get = Get { keys: KEYS.map(Bytes::from).into() };
-        let found = self.machine.reader().open_view()?.get(&get, u32::MAX);
+        let found = self.machine.reader().get(&get, u32::MAX);
         for (record, known) in
             found.map_err(|error| Violation(error.to_string()))?.records.into_iter().zip(&mut self.keys)
         {

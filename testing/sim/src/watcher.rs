@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftmap_raft::{Entry, GroupId, LogIndex, NodeId};
-use raftmap_state::{
+use raftmap_state::{MapName, 
     ChangeCause, KeyRange, MapChange, MemoryEngine, Moment, Record, Scan, StateMachine, Watch, WatchFrom,
     WatchPage, Watcher as Cursor,
 };
@@ -128,7 +128,7 @@ impl Watcher {
                 );
             }
         }
-        let mut cursor = reader.scan(&Scan::default()).map_err(failed)?;
+        let mut cursor = reader.scan_map(&MapName::default(), &Scan::default()).map_err(failed)?;
         let scanned = cursor.next_page(u64::MAX).map_err(failed)?.records;
         let is_watched = |record: &&Record| {
             self.ranges.is_empty() || self.ranges.iter().any(|range| range.contains(&record.key))

@@ -144,20 +144,23 @@ fn memberships_are_found_and_rolled_back_by_a_truncation<D: Disk>(place: &TestDi
 }
 
 fn a_mark_is_written_once<D: Disk>(place: &TestDir<D>) {
+    let writes_a_mark = |log: &mut Log<D>| {
+        let before = log.written_bytes();
+        log.mark().unwrap();
+        log.written_bytes() > before
+    };
     let mut log = place.init();
-    assert!(!log.needs_mark());
+    assert!(!writes_a_mark(&mut log));
     for id in 1..=20 {
         log.write(&[Write { entries: vec![entry(id, 1, "a")], ..term(id, 1) }]).unwrap();
-        assert!(log.needs_mark());
-        log.mark().unwrap();
-        assert!(!log.needs_mark());
-        log.mark().unwrap();
+        assert!(writes_a_mark(&mut log));
+        assert!(!writes_a_mark(&mut log));
     }
     drop(log);
-    let (log, recovered) = place.open();
+    let (mut log, recovered) = place.open();
     assert_eq!(recovered.repair, Repair::Clean);
     assert_eq!(indexes(&log), (1..=20).collect::<Vec<_>>());
-    assert!(!log.needs_mark());
+    assert!(!writes_a_mark(&mut log));
     // 20 batches and 20 marks, each written once, fill 5 segments of 8 blocks.
     let segments = place.disk.list(&place.data().join("group-1")).unwrap();
     assert_eq!(segments.iter().filter(|name| name.starts_with("segment-")).count(), 5);

@@ -91,7 +91,7 @@ fn written(disk: &MemDisk, shape: Shape) -> History {
     let position = history.last().entries[9].position();
     let newest = match shape {
         Shape::Installed => base(40, next - 1),
-        _ => Base { durable: position.index.plus(2), ..base(position.index.0, position.term.0) },
+        _ => Base { durable: LogIndex(position.index.0 + 2), ..base(position.index.0, position.term.0) },
     };
     history.write(&mut log, disk, rebase(next, newest));
     if !matches!(shape, Shape::Waiting) {

@@ -61,7 +61,6 @@ fn entries_after_a_base_survive_a_restart<D: Disk>(place: &TestDir<D>) {
             let runs =
                 [(5, 1), (6, 2)].map(|(first, term)| TermRun { first: LogIndex(first), term: Term(term) });
             assert_eq!(recovered.terms, runs);
-            assert_eq!(recovered.segments, opened.segments());
             let complete = [5, 6, 7].map(|applied| recovered.is_state_complete(LogIndex(applied)));
             assert_eq!(complete, [false, true, true]);
             log = opened;
@@ -215,7 +214,7 @@ fn segments_before_the_base_are_removed_and_their_numbers_never_used_again<D: Di
     drop(log);
     let (mut log, recovered) = place.open();
     let of = |number, first| SegmentUse { number, first: Some(LogIndex(first)), bytes: 8 * common::BLOCK };
-    assert_eq!((recovered.repair, recovered.segments), (Repair::Clean, vec![of(2, 6), of(3, 9)]));
+    assert_eq!((recovered.repair, log.segments()), (Repair::Clean, vec![of(2, 6), of(3, 9)]));
     assert_eq!(indexes(&log), (6..=10).collect::<Vec<_>>());
     // Everything is removed, and the log continues after it.
     log.write(&[rebase(1, base(30, 2))]).unwrap();
@@ -237,9 +236,9 @@ fn segments_of_a_dropped_cut_are_returned_again<D: Disk>(place: &TestDir<D>) {
     drop(first);
     assert_eq!(log.cut().unwrap().unwrap().numbers(), [1, 2]);
     drop(log);
-    let (mut log, recovered) = place.open();
+    let (mut log, _) = place.open();
     assert_eq!(
-        recovered.segments.iter().map(|of| (of.number, of.first)).collect::<Vec<_>>(),
+        log.segments().iter().map(|of| (of.number, of.first)).collect::<Vec<_>>(),
         [1, 2, 3].map(|of| (of, None))
     );
     assert_eq!(log.bytes(), 8 * common::BLOCK);

@@ -212,7 +212,6 @@ fn sweep(seed: u64, options: &MemDiskOptions, fault: Fault, power_fails_too: boo
         disk = disk.restart();
         let (log, recovered) = open_through_crashes(&mut disk, &mut rng, &context);
         model.check_recovered(State::of(&log, &recovered), &context);
-        assert_eq!(recovered.segments, log.segments(), "{context}");
     }
     operations - first
 }

@@ -217,8 +217,11 @@ fn forge(
 ) -> Result<(), Box<dyn Error>> {
     let term_after = cluster.nodes[&to].raft.as_ref().and_then(|raft| raft.term_at(after));
     let prev = LogPosition { index: after, term: term_after.ok_or("the receiver has no such entry")? };
-    let entry =
-        |(at, term): (u64, &u64)| Entry { term: Term(*term), index: after.plus(at), payload: Payload::Noop };
+    let entry = |(at, term): (u64, &u64)| Entry {
+        term: Term(*term),
+        index: LogIndex(after.0 + at),
+        payload: Payload::Noop,
+    };
     let entries = (1..).zip(terms).map(entry).collect();
     let term = cluster.status(from).ok_or("the sender is down")?.term;
     let message = Message { term, body: Body::Append(Append { prev, entries, commit, round: 0 }) };

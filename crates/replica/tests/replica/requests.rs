@@ -359,7 +359,7 @@ fn a_stale_read_is_answered_at_once_and_one_with_a_revision_waits_for_it() {
     cluster.put(leader, "k", "v");
     cluster.settle();
     assert_eq!(read_value(&cluster, ahead), Some(&b"v"[..]));
-    let never = cluster.read_with(follower, "k", false, next.plus(100));
+    let never = cluster.read_with(follower, "k", false, LogIndex(next.0 + 100));
     cluster.pass(10_100);
     assert!(matches!(cluster.failure_of(never).reason, Reason::Behind { .. }));
 }

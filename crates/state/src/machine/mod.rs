@@ -217,11 +217,6 @@ impl<E: Engine> StateMachine<E> {
         self.membership.clone()
     }
 
-    /// The time up to which keys and sessions have expired.
-    pub fn expiry_time(&self) -> ExpiryTime {
-        self.applied.expiry
-    }
-
     /// The log time in milliseconds at which the next key, lease or stage may expire, or history is to be removed. When
     /// it is reached without other traffic, the leader proposes [`Body::Time`].
     ///

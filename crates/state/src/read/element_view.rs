@@ -132,19 +132,7 @@ impl<E: Engine> ElementView<E> {
         }))
     }
 
-    /// The keys in a range that a scan would return, in order.
-    ///
-    /// # Errors
-    /// If the engine fails; the node must stop.
-    pub fn keys(
-        &self,
-        map: MapId,
-        range: &KeyRange,
-    ) -> Result<impl Iterator<Item = Result<ListedKey, StateError>> + use<E>, StateError> {
-        self.keys_in_order(map, range, false)
-    }
-
-    /// Like [`Self::keys`], or in `reverse` order.
+    /// The keys in a range that a scan would return, in order or in `reverse` order.
     ///
     /// # Errors
     /// If the engine fails; the node must stop.

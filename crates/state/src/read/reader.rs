@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap_raft::{GroupId, LogIndex, Membership, NodeId};
+use raftmap_raft::{GroupId, LogIndex, NodeId};
 
 use super::element_view::ElementView;
 use crate::engine::{Engine, Snapshot};
@@ -18,7 +18,7 @@ use crate::model::command::{Member, MemberAddress};
 use crate::model::map_name::MapName;
 use crate::model::request::{Condition, Get, Scan};
 use crate::model::turn::MapRange;
-use crate::rows::lookup::{expiry_in, live_row, map_id, read_compared, read_membership};
+use crate::rows::lookup::{expiry_in, live_row, map_id, read_compared};
 use crate::rows::records::{PublishedRecords, Records};
 use crate::rows::scan::{ElementsReader, Extras, KeyRows, ScanCursor, row_starts, visible_rows, whole_rows};
 use crate::rows::tracker::{Tracked, Tracker};
@@ -80,14 +80,6 @@ fn rows_of(
 }
 
 impl<E: Engine> MapView<E> {
-    /// Reads keys of the default map.
-    ///
-    /// # Errors
-    /// If the response would exceed `answer_bytes_max`, or the engine fails.
-    pub fn get(&self, get: &Get, answer_bytes_max: u32) -> Result<GetAnswer, ReadError> {
-        self.get_in(&MapName::default(), get, answer_bytes_max)
-    }
-
     /// Reads keys of a map. One record that alone exceeds `answer_bytes_max` does not count, so that every stored value
     /// can be read.
     ///
@@ -273,7 +265,7 @@ impl<E: Engine> Reader<E> {
     /// # Errors
     /// If the response would exceed `answer_bytes_max`, or the engine fails.
     pub fn get(&self, get: &Get, answer_bytes_max: u32) -> Result<GetAnswer, ReadError> {
-        self.open_view()?.get(get, answer_bytes_max)
+        self.open_view()?.get_in(&MapName::default(), get, answer_bytes_max)
     }
 
     /// Opens a view for several gets. Drop it soon: it keeps deleted data on disk.
@@ -312,16 +304,7 @@ impl<E: Engine> Reader<E> {
         versioned::View::new(Arc::new(snapshot), &applied, Arc::clone(&self.summaries))
     }
 
-    /// Starts a scan of the default map. All pages have the same revision, because the cursor holds a snapshot. Do not
-    /// keep it for long.
-    ///
-    /// # Errors
-    /// If the engine fails; the node must stop.
-    pub fn scan(&self, scan: &Scan) -> Result<ScanCursor, StateError> {
-        self.scan_map(&MapName::default(), scan)
-    }
-
-    /// Like [`Self::scan`], for any map.
+    /// Starts a scan. All pages have the same revision, because the cursor holds a snapshot. Do not keep it for long.
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
@@ -422,22 +405,5 @@ impl<E: Engine> Reader<E> {
             member_addresses.push(member_address);
         }
         Ok((last, member_addresses))
-    }
-
-    /// The recorded identity of a member.
-    ///
-    /// # Errors
-    /// If the engine fails; the node must stop.
-    pub fn member(&self, node_id: NodeId) -> Result<Option<Member>, StateError> {
-        let row = self.engine.snapshot().get(&table::member_key(node_id))?;
-        Ok(row.map(decode_member).transpose()?)
-    }
-
-    /// The current members and the index of the entry that set them; see [`crate::StateMachine::membership`].
-    ///
-    /// # Errors
-    /// If the engine fails; the node must stop.
-    pub fn membership(&self) -> Result<Option<(LogIndex, Membership)>, StateError> {
-        read_membership(&self.engine.snapshot())
     }
 }

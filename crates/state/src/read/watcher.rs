@@ -99,11 +99,6 @@ impl Watcher {
         self.ranges.iter().map(qualified).collect()
     }
 
-    /// The watched ranges, sorted, without overlaps.
-    pub fn ranges(&self) -> &[KeyRange] {
-        &self.ranges
-    }
-
     /// The log index that a server must have applied before the watch can continue there.
     pub fn min_applied_index(&self) -> LogIndex {
         if self.position.part > 0 { self.position.index.next() } else { self.position.index }

@@ -297,7 +297,7 @@ pub(crate) fn assert_same_state<E: Engine>(machine: &StateMachine<E>, model: &Mo
     assert_eq!(got.revision.0, model.index);
     assert_eq!(got.records, keys.iter().map(|key| model.get(key)).collect::<Vec<_>>());
     assert_eq!(machine.membership(), model.membership);
-    assert_eq!(machine.reader().membership().unwrap(), model.membership);
+    assert_eq!(machine.reader().snapshot().unwrap().header().membership, model.membership);
     assert_eq!(machine.reader().members().unwrap(), model.members.values().copied().collect::<Vec<_>>());
 }
 

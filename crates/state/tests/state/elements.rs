@@ -99,7 +99,13 @@ fn a_view_reads_the_elements_of_a_renamed_key_at_its_revision() {
     let (_, mut server) = server();
     server.write(run(vec![fill("a", MANY), rename("a", "b"), fill("c", 1)])).unwrap();
     assert_eq!(sizes(&server), [("b".into(), MANY), ("c".into(), 1)]);
-    let plain = server.machine.reader().scan(&Scan::default()).unwrap().next_page(u64::MAX).unwrap();
+    let plain = server
+        .machine
+        .reader()
+        .scan_map(&MapName::default(), &Scan::default())
+        .unwrap()
+        .next_page(u64::MAX)
+        .unwrap();
     assert_eq!(plain.records.len(), 2);
 
     let view = server.machine.reader().open_element_view().unwrap();
@@ -145,7 +151,8 @@ fn a_complete_hash_is_read_as_one_value_up_to_the_limit() {
     server.write(run(vec![hash("a", 2, 2), hash("b", 3, 3), hash("c", 2, 1), fill("d", 1)])).unwrap();
     let whole = b"\0raftmap hash 1\0\x01\0\0\0\x00\x02\0\0\0xy\x01\0\0\0\x01\x02\0\0\0xy";
     let reader = server.machine.reader().with_value_limit(whole.len());
-    let scanned = reader.scan(&Scan::default()).unwrap().next_page(u64::MAX).unwrap().records;
+    let scanned =
+        reader.scan_map(&MapName::default(), &Scan::default()).unwrap().next_page(u64::MAX).unwrap().records;
     assert_eq!(scanned[0].value, whole[..]);
     assert_eq!(scanned[1..].iter().map(|record| record.value.len()).collect::<Vec<_>>(), [24, 24, 4]);
     let get = Get { keys: ["a", "b", "c", "d"].map(bytes).into() };
@@ -155,7 +162,8 @@ fn a_complete_hash_is_read_as_one_value_up_to_the_limit() {
     let keys: Vec<_> =
         cursor.next_page(u64::MAX).unwrap().records.into_iter().map(|record| record.key).collect();
     assert_eq!(keys, ["a", "b", "b", "c", "c", "d", "d"]);
-    let mut cursor = reader.scan(&Scan { keys_only: true, ..Scan::default() }).unwrap();
+    let mut cursor =
+        reader.scan_map(&MapName::default(), &Scan { keys_only: true, ..Scan::default() }).unwrap();
     assert!(cursor.next_page(u64::MAX).unwrap().records.iter().all(|record| record.value.is_empty()));
     let one_less = reader.with_value_limit(whole.len() - 1).get(&get, u32::MAX).unwrap();
     assert_eq!(one_less.records[0].as_ref().unwrap().value.len(), 24);
@@ -171,7 +179,7 @@ fn reading_hashes_counts_towards_the_size_of_a_response_even_if_they_are_too_lar
         let both = reader.get(&get(&["a", "b"]), 1000);
         assert!(matches!(both, Err(ReadError::AnswerTooLarge { .. })), "{both:?}");
         assert!(reader.get(&get(&["a"]), 1000).is_ok());
-        let page = reader.scan(&Scan::default()).unwrap().next_page(1000).unwrap();
+        let page = reader.scan_map(&MapName::default(), &Scan::default()).unwrap().next_page(1000).unwrap();
         assert_eq!((page.records.len(), page.more), (1, true));
     }
 }

@@ -54,7 +54,10 @@ fn compare(server: &mut Server<MemoryEngine>, nth: usize, model: &ModelMap) {
     let scanned = reader.scan_map(&name, &Scan::default()).unwrap().next_page(u64::MAX).unwrap().records;
     assert_eq!(Vec::from_iter(scanned.into_iter().map(|record| record.key)), keys);
     let view = reader.open_element_view().unwrap();
-    assert_eq!(view.keys(view.map(&name).unwrap(), &KeyRange::default()).unwrap().count(), keys.len());
+    assert_eq!(
+        view.keys_in_order(view.map(&name).unwrap(), &KeyRange::default(), false).unwrap().count(),
+        keys.len()
+    );
     let mut size = MapSize::default();
     while !size.is_done {
         view.measure(&name, &mut size, 7).unwrap();

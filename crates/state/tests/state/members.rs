@@ -21,8 +21,6 @@ fn members_are_recorded_once_and_contradictions_are_refused() {
     assert_eq!(record(member(3, 30, 8)), refused(3), "a member of another cluster");
     let reader = server.machine.reader();
     assert_eq!(reader.members().unwrap(), [member(1, 10, 7), member(2, 20, 7)]);
-    assert_eq!(reader.member(NodeId(2)).unwrap(), Some(member(2, 20, 7)));
-    assert_eq!(reader.member(NodeId(3)).unwrap(), None);
 }
 
 fn introduce(server: &mut Server<impl raftmap_state::Engine>, member_address: MemberAddress) {

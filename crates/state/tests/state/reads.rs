@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use bytes::Bytes;
 use raftmap_raft::{LogIndex, Payload};
-use raftmap_state::{Body, Engine, Get, MemoryEngine, Operation, ReadError, Record, Scan};
+use raftmap_state::{Body, Engine, Get, MapName, MemoryEngine, Operation, ReadError, Record, Scan};
 use raftmap_state_disk::{DiskEngine, DiskOptions};
 
 use crate::common::{
@@ -92,7 +92,7 @@ fn pages_are_bounded_hold_at_least_one_entry_and_say_whether_more_follow() {
     for (page_bytes_max, lengths) in
         [(0, vec![1, 1, 1, 1, 1]), (page_of(2), vec![2, 2, 1]), (page_of(5), vec![5])]
     {
-        let mut cursor = server.machine.reader().scan(&Scan::default()).unwrap();
+        let mut cursor = server.machine.reader().scan_map(&MapName::default(), &Scan::default()).unwrap();
         let mut pages = Vec::new();
         loop {
             let page = cursor.next_page(page_bytes_max).unwrap();
@@ -112,7 +112,11 @@ fn pages_are_bounded_hold_at_least_one_entry_and_say_whether_more_follow() {
 fn a_scans_limit_holds_over_all_its_pages() {
     let server = five_keys();
     for (limit, expected, more) in [(3, 3, true), (5, 5, false), (9, 5, false), (0, 5, false)] {
-        let mut cursor = server.machine.reader().scan(&Scan { limit, ..Scan::default() }).unwrap();
+        let mut cursor = server
+            .machine
+            .reader()
+            .scan_map(&MapName::default(), &Scan { limit, ..Scan::default() })
+            .unwrap();
         let mut page = cursor.next_page(0).unwrap();
         let mut total = page.records.len();
         while !cursor.is_done() {
@@ -126,7 +130,8 @@ fn a_scans_limit_holds_over_all_its_pages() {
 
 #[test]
 fn an_empty_scan_is_one_empty_page() {
-    let mut cursor = Server::in_memory().machine.reader().scan(&Scan::default()).unwrap();
+    let mut cursor =
+        Server::in_memory().machine.reader().scan_map(&MapName::default(), &Scan::default()).unwrap();
     assert!(cursor.is_done());
     let page = cursor.next_page(0).unwrap();
     assert_eq!((page.records.len(), page.more), (0, false));
@@ -137,7 +142,7 @@ fn assert_scan_stays_at_its_revision(engine: impl Engine) {
     for key in ["a", "b", "c"] {
         server.run(&at(0, write(put_with_ttl(key, "1", 100)))).unwrap();
     }
-    let mut cursor = server.machine.reader().scan(&Scan::default()).unwrap();
+    let mut cursor = server.machine.reader().scan_map(&MapName::default(), &Scan::default()).unwrap();
     assert_eq!(names(&cursor.next_page(0).unwrap().records), ["a"]);
     server.write(delete("b")).unwrap();
     server.write(put("bb", "new")).unwrap();
@@ -214,7 +219,7 @@ fn a_scan_during_writes_finds_the_only_existing_key() {
         let reading = scope.spawn(|| {
             for reverse in [false, true].into_iter().cycle() {
                 let scan = Scan { start: bytes("k"), end: bytes("l"), reverse, ..Scan::default() };
-                let page = reader.scan(&scan).unwrap().next_page(u64::MAX).unwrap();
+                let page = reader.scan_map(&MapName::default(), &scan).unwrap().next_page(u64::MAX).unwrap();
                 let revisions: Vec<_> = page.records.iter().map(|record| record.revision).collect();
                 assert_eq!(revisions, [page.revision]);
                 reads.fetch_add(1, Ordering::Relaxed);
@@ -257,6 +262,10 @@ fn a_page_of_keys_reads_a_limited_amount_of_values() {
     for key in ["b", "d"] {
         server.write(put(key, &"v".repeat(2 << 20))).unwrap();
     }
-    let mut cursor = server.machine.reader().scan(&Scan { keys_only: true, ..Scan::default() }).unwrap();
+    let mut cursor = server
+        .machine
+        .reader()
+        .scan_map(&MapName::default(), &Scan { keys_only: true, ..Scan::default() })
+        .unwrap();
     assert_eq!([(); 2].map(|()| cursor.next_page(10_000).unwrap().records.len()), [4, 1]);
 }

@@ -289,7 +289,7 @@ fn a_failed_engine_stops_the_server_and_its_reads() {
     assert!(server.machine.persist().is_err());
     let reader = server.machine.reader();
     assert!(reader.get(&Get { keys: vec![bytes("a")] }, ANSWER_BYTES_MAX).is_err());
-    assert!(reader.scan(&Scan::default()).is_err());
+    assert!(reader.scan_map(&MapName::default(), &Scan::default()).is_err());
     assert!(reader.applied().is_err());
 }
 

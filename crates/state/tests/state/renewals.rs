@@ -245,5 +245,5 @@ fn expiry_does_not_pause_at_an_older_level() {
     server.run(&at(17_000, Body::Time)).unwrap();
     assert_eq!(server.keys(), [""; 0]);
     server.run(&timeless(Body::RaiseLevel(LEVEL_OF_RENEWALS))).unwrap();
-    assert_eq!(server.machine.expiry_time().reached_ms(), 17_000);
+    assert_eq!(server.machine.reader().applied().unwrap().expiry.reached_ms(), 17_000);
 }

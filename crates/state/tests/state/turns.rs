@@ -46,7 +46,8 @@ fn a_commit_fails_once_a_listed_key_has_expired_or_if_the_leader_has_not_confirm
     server.run(&at(5000, Body::Time)).unwrap();
     server.run(&at(9000, write(put_with_ttl("listed", "v", 100)))).unwrap();
     let view = server.machine.reader().open_element_view().unwrap();
-    let mut listed = view.keys(view.map(&MapName::default()).unwrap(), &KeyRange::default()).unwrap();
+    let mut listed =
+        view.keys_in_order(view.map(&MapName::default()).unwrap(), &KeyRange::default(), false).unwrap();
     let deadline_ms = listed.next().unwrap().unwrap().deadline_ms.unwrap().get();
     assert!(!succeeds(&mut server, 9000, commit(|txn| txn.when_unwritten(Unwritten::default()))));
     assert_eq!(server.keys(), ["listed"]);

@@ -42,7 +42,6 @@ impl Directory {
             base: None,
             last: LogPosition::default(),
             terms: Vec::new(),
-            segments: Vec::new(),
             sizes: Vec::new(),
             memberships: Vec::new(),
             highest_index: None,

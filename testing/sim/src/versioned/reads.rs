@@ -75,7 +75,7 @@ impl Ledger {
         };
         let counted = selection.count.map_or_else(|| view.count(&query.keys, at), Ok)?;
         expect_equal((&query, at), &(&visited, counted, selection.more), &(&expected, count, more))?;
-        let again: Vec<_> = selection.rows()?.collect::<Result<_, _>>()?;
+        let again: Vec<_> = selection.rows_after(0)?.collect::<Result<_, _>>()?;
         expect_equal(("the second pass of", &query, at), &again, &expected)
     }
 

@@ -169,15 +169,10 @@ impl<E: Engine> Selection<E> {
         self.sorted.iter().flat_map(|keys| &keys[..]).map(|key| size_of_val(key) + key.len()).sum()
     }
 
-    /// Reads the selected keys again.
+    /// Reads the selected keys again, without the first `skipped` ones.
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
-    pub fn rows(&self) -> Result<Rows, StateError> {
-        self.rows_after(0)
-    }
-
-    /// Like [`Self::rows`], without the first `skipped` keys.
     pub fn rows_after(&self, skipped: usize) -> Result<Rows, StateError> {
         if let Some(versions) = self.tail.after(skipped) {
             return Ok(Box::new(self.view.with_values(versions.into_iter().map(Ok))));

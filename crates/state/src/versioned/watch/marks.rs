@@ -10,8 +10,6 @@
 
 use std::ops::Range;
 
-use bytes::Bytes;
-
 use super::watcher::{Span, Watcher};
 use crate::engine::Engine;
 use crate::error::StateError;
@@ -84,22 +82,6 @@ impl Marks {
 }
 
 impl<E: Engine> View<E> {
-    /// Like [`Self::compare`], but visits only single keys. From the first bulk deletion on, it leaves all revisions out.
-    pub fn compare_changes(
-        &self,
-        compared: i64,
-        bytes_max: usize,
-        mut visit: impl FnMut(Position, &Bytes),
-    ) -> Result<Compared, StateError> {
-        let mut first_bulk = None;
-        let Compared { through, left_out } =
-            self.compare(compared, bytes_max, |at, changed| match changed {
-                Changed::Key(key) if first_bulk.is_none() => visit(at, key),
-                _ => first_bulk = first_bulk.or(Some(at.revision)),
-            })?;
-        Ok(Compared { through, left_out: first_bulk.map_or(left_out, |revision| revision..through + 1) })
-    }
-
     /// Calls `visit` with the keys of each change after the revision `compared`. After `bytes_max`, it stops at the end
     /// of the revision. After twice that, it stops at once and leaves that revision out. It also leaves out the
     /// revisions that are no longer kept.

@@ -119,7 +119,6 @@ fn watchers_are_compared_with_one_change() {
         let compared = store.view().compare(2, 1000, |_, changed| changes.push(changed.clone())).unwrap();
         assert_eq!(changes, [Changed::Within(KeyRange { start: bytes(start), end: bytes(end) })]);
         assert!(compared.left_out.is_empty());
-        assert_eq!(store.view().compare_changes(2, 1000, |_, _| panic!()).unwrap().left_out, 3..4);
         assert_eq!(store.events(Watcher::new(Keys::One(bytes("k00007")), 3)).len(), 1);
         assert_eq!(store.events(Watcher::new(range("k09990", ""), 3)).len(), 10);
     }

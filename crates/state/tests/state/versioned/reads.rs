@@ -16,7 +16,7 @@ fn select(store: &Store, query: Query, revision: i64) -> (Vec<KeyValue>, u64, bo
     let count = store.view().count(&query.keys, at).unwrap();
     let selection = store.view().select(query, at, |found| keys.push(found));
     let selection = selection.unwrap().unwrap();
-    assert_eq!(selection.rows().unwrap().map(Result::unwrap).collect::<Vec<_>>(), keys);
+    assert_eq!(selection.rows_after(0).unwrap().map(Result::unwrap).collect::<Vec<_>>(), keys);
     assert!(selection.count == Some(count) || selection.count.is_none() && selection.more);
     (keys, count, selection.more)
 }
