@@ -56,23 +56,27 @@ const ITEM_BYTES: usize = 64;
 impl WriteRequest {
     /// The size for limits on waiting requests, in bytes. The encoding is never larger.
     pub fn size_bytes(&self) -> usize {
-        let entry = |entry: &PutEntry| ITEM_BYTES + entry.key.len() + entry.value.len();
-        let operation = |operation: &Operation| ITEM_BYTES + operation.content_bytes();
+        ITEM_BYTES + self.items_bytes(ITEM_BYTES)
+    }
+
+    /// The size of its keys and values, plus `item_bytes` for each item. The versioned map counts its items itself.
+    pub(crate) fn items_bytes(&self, item_bytes: usize) -> usize {
+        let entry = |entry: &PutEntry| item_bytes + entry.key.len() + entry.value.len();
+        let operation = |operation: &Operation| item_bytes + operation.content_bytes();
         let condition = |condition: &Condition| {
             let value = if let Expected::Value(value) = &condition.expected { value.len() } else { 0 };
-            ITEM_BYTES + condition.key.len() + value
+            item_bytes + condition.key.len() + value
         };
-        let items: usize = match self {
+        match self {
             Self::Put(put) => put.entries.iter().map(entry).sum(),
-            Self::Delete(delete) => keys_bytes(&delete.keys),
+            Self::Delete(delete) => delete.keys.iter().map(|key| item_bytes + key.len()).sum(),
             Self::DropMap => 0,
             Self::Versioned(write) => write.request.size_bytes(),
             Self::Txn(txn) | Self::AwaitedTxn(txn) => {
                 let operations = txn.then.iter().chain(&txn.otherwise).map(operation).sum::<usize>();
                 txn.conditions.iter().map(condition).sum::<usize>() + operations
             }
-        };
-        ITEM_BYTES + items
+        }
     }
 }
 

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 
 use crate::model::command::{Body, Command, MemberAddress, NewSession};
+use crate::model::invalid_request::at_most;
 use crate::model::map_name::MapName;
 use crate::model::map_txn::{MapTxn, TXN_MAPS_MAX};
 use crate::model::range_condition::TXN_RANGES_MAX;
@@ -259,10 +260,7 @@ impl RequestLimits {
         &self,
         mut ranges: impl ExactSizeIterator<Item = &'a MapRange>,
     ) -> Result<(), InvalidRequest> {
-        let (actual, limit) = (ranges.len() as u64, TXN_RANGES_MAX as u64);
-        if actual > limit {
-            return Err(InvalidRequest::TooLarge { field: "ranges", actual, limit, unit: "ranges" });
-        }
+        at_most("ranges", ranges.len() as u64, TXN_RANGES_MAX as u64, "ranges")?;
         ranges.try_for_each(|MapRange { map, range }| {
             check_maps([map].into_iter())?;
             self.check_bound("ranges.start", &range.start)?;
@@ -289,10 +287,7 @@ impl RequestLimits {
     }
 
     pub(crate) fn check_watch_sizes(&self, watch: &Watch) -> Result<(), InvalidRequest> {
-        let (actual, limit) = (watch.ranges.len() as u64, RANGES_MAX as u64);
-        if actual > limit {
-            return Err(InvalidRequest::TooLarge { field: "ranges", actual, limit, unit: "ranges" });
-        }
+        at_most("ranges", watch.ranges.len() as u64, RANGES_MAX as u64, "ranges")?;
         for range in &watch.ranges {
             self.check_bound("ranges.start", &range.start)?;
             self.check_bound("ranges.end", &range.end)?;
@@ -313,18 +308,11 @@ impl RequestLimits {
         if count == 0 {
             return Err(InvalidRequest::Empty { field });
         }
-        let (actual, limit) = (count as u64, self.operations_max as u64);
-        let unit = "keys and operations";
-        if actual > limit { Err(InvalidRequest::TooLarge { field, actual, limit, unit }) } else { Ok(()) }
+        at_most(field, count as u64, self.operations_max as u64, "keys and operations")
     }
 
     fn size(&self, field: &'static str, bytes: usize, limit: usize) -> Result<(), InvalidRequest> {
-        let (actual, limit) = (bytes as u64, limit as u64);
-        if actual > limit {
-            Err(InvalidRequest::TooLarge { field, actual, limit, unit: "bytes" })
-        } else {
-            Ok(())
-        }
+        at_most(field, bytes as u64, limit as u64, "bytes")
     }
 
     fn distinct<'a>(
@@ -347,10 +335,7 @@ impl RequestLimits {
 
 /// Checks the maps of one transaction.
 fn check_maps<'a>(maps: impl ExactSizeIterator<Item = &'a MapName>) -> Result<(), InvalidRequest> {
-    let (actual, limit) = (maps.len() as u64, TXN_MAPS_MAX as u64);
-    if actual > limit {
-        return Err(InvalidRequest::TooLarge { field: "maps", actual, limit, unit: "maps" });
-    }
+    at_most("maps", maps.len() as u64, TXN_MAPS_MAX as u64, "maps")?;
     let mut seen = BTreeSet::new();
     for map in maps {
         let reason = match map {

@@ -157,7 +157,7 @@ impl OpenBlock {
     }
 }
 
-fn flag(is_set: bool, flag: u8) -> u8 {
+pub(super) fn flag(is_set: bool, flag: u8) -> u8 {
     if is_set { flag } else { 0 }
 }
 
@@ -242,18 +242,6 @@ pub(super) fn decode_commit(
             request_hash: decoder.u128_le("request hash")?,
         },
     };
-    Ok(Commit {
-        map,
-        session,
-        grows: flags & GROWS != 0,
-        is_renewal: flags & IS_RENEWAL != 0,
-        answer_bytes_max,
-        is_of_maps: false,
-        predecessors: Vec::new(),
-        turn: None,
-        unwritten: None,
-        staged_maps: None,
-        unexpired: None,
-        blocks,
-    })
+    let is_renewal = flags & IS_RENEWAL != 0;
+    Ok(Commit { session, is_renewal, answer_bytes_max, ..Commit::new(map, blocks, flags & GROWS != 0) })
 }

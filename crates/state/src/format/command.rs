@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use raftmap_raft::{LogIndex, NodeId};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::block::{decode_commit, decode_part, decode_predecessors, put_commit, put_part};
+use super::block::{decode_commit, decode_part, decode_predecessors, flag, put_commit, put_part};
 use super::operation::{
     decode_condition, decode_entry, decode_operation, put_condition, put_entry, put_operation,
 };
@@ -26,9 +26,7 @@ use crate::model::level::{
     LEVEL_OF_TRACES, LEVEL_OF_TURNS, LEVEL_OF_VERSIONS,
 };
 use crate::model::map_name::MapName;
-use crate::model::request::{
-    Condition, Delete, Expected, Operation, Put, PutEntry, SessionId, SessionTag, Txn, WriteRequest,
-};
+use crate::model::request::{Delete, Put, SessionId, SessionTag, Txn, WriteRequest};
 use crate::model::time_offset::TimeOffset;
 use crate::model::trace::TraceContext;
 
@@ -141,7 +139,6 @@ impl Command {
         let with_elements = matches!(&self.body, Body::Write(write) if write.level() == LEVEL_OF_ELEMENTS);
         out.put_u8(VERSION);
         out.put_u8(self.body.kind());
-        let flag = |set, flag| if set { flag } else { 0 };
         out.put_u8(
             flag(self.stamped_time_ms.is_some(), STAMPED)
                 | flag(tagged, TAGGED)
@@ -206,25 +203,9 @@ impl Command {
     }
 
     fn size_estimate(&self) -> usize {
-        const NUMBERS: usize = 16;
-        let entry = |entry: &PutEntry| NUMBERS + entry.key.len() + entry.value.len();
-        let operation = |operation: &Operation| NUMBERS + operation.content_bytes();
-        let condition = |condition: &Condition| {
-            NUMBERS
-                + condition.key.len()
-                + if let Expected::Value(value) = &condition.expected { value.len() } else { 0 }
-        };
+        const NUMBERS_BYTES: usize = 16;
         let Body::Write(write) = &self.body else { return self.body.size_bytes() };
-        match &write.request {
-            WriteRequest::Put(put) => put.entries.iter().map(entry).sum(),
-            WriteRequest::Delete(delete) => delete.keys.iter().map(|key| NUMBERS + key.len()).sum(),
-            WriteRequest::DropMap => 0,
-            WriteRequest::Versioned(write) => write.request.size_bytes(),
-            WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
-                txn.conditions.iter().map(condition).sum::<usize>()
-                    + txn.then.iter().chain(&txn.otherwise).map(operation).sum::<usize>()
-            }
-        }
+        write.request.items_bytes(NUMBERS_BYTES)
     }
 
     /// Whether the encoded command is a [`Body::Scan`].
@@ -568,9 +549,8 @@ fn decode_write(
 
 /// The name of a map other than the default one.
 fn decode_map(decoder: &mut Decoder) -> Result<MapName, DecodeError> {
-    let name = decoder.bytes("map")?;
-    let name = std::str::from_utf8(&name).ok().and_then(|name| MapName::new(name).ok());
-    name.filter(|name| !name.is_default()).ok_or(DecodeError::Malformed { what: "map" })
+    let name = super::block::decode_map(decoder)?;
+    if name.is_default() { Err(DecodeError::Malformed { what: "map" }) } else { Ok(name) }
 }
 
 fn decode_other(decoder: &mut Decoder, kind: u8) -> Result<Body, DecodeError> {

@@ -272,9 +272,7 @@ pub(crate) fn dropped_key(map: MapId) -> Bytes {
 
 /// The map, from [`dropped_key`].
 pub(crate) fn decode_dropped(row_key: &Bytes) -> Result<MapId, DecodeError> {
-    let (id, next) = big_endian(row_key, 1)?;
-    check_end(row_key, next)?;
-    Ok(MapId(id))
+    decode_id(row_key).map(MapId)
 }
 
 /// The row for the deadline of a client's key; it has no value.
@@ -316,9 +314,7 @@ pub(crate) fn put_session_key(out: &mut impl BufMut, id: SessionId) {
 }
 
 pub(crate) fn decode_session_key(row_key: &Bytes) -> Result<SessionId, DecodeError> {
-    let (id, next) = big_endian(row_key, 1)?;
-    check_end(row_key, next)?;
-    Ok(SessionId(id))
+    decode_id(row_key).map(SessionId)
 }
 
 /// The row with the small results of the sequences from `first` on.
@@ -371,9 +367,13 @@ pub(crate) fn record_key(record: &[u8]) -> Bytes {
 
 /// The node ID, from [`member_key`], [`removed_key`] or [`member_address_key`].
 pub(crate) fn decode_node_key(row_key: &Bytes) -> Result<NodeId, DecodeError> {
+    decode_id(row_key).map(NodeId)
+}
+
+/// The number in a key that has nothing else.
+pub(super) fn decode_id(row_key: &Bytes) -> Result<u64, DecodeError> {
     let (id, next) = big_endian(row_key, 1)?;
-    check_end(row_key, next)?;
-    Ok(NodeId(id))
+    check_end(row_key, next).map(|()| id)
 }
 
 /// Checks that the key ends here: a longer one would be a second row for the same thing.

@@ -250,18 +250,11 @@ impl PackedTxn {
         // A renewal could overtake its predecessors.
         let is_renewal = self.is_renewal && self.predecessors.is_empty();
         Ok(Commit {
-            map,
-            session: None,
-            grows,
             is_renewal,
-            answer_bytes_max: None,
-            is_of_maps: false,
             predecessors: std::mem::take(&mut self.predecessors),
             turn: self.turn.take(),
             unwritten: self.unwritten.take(),
-            staged_maps: None,
-            unexpired: None,
-            blocks: Blocks::Inline(self.into_blocks()),
+            ..Commit::new(map, Blocks::Inline(self.into_blocks()), grows)
         })
     }
 }
@@ -285,20 +278,7 @@ impl Commit {
     }
 
     fn of_one_block(block: Bytes, session: Option<SessionTag>, grows: bool) -> Self {
-        Self {
-            map: MapName::default(),
-            session,
-            grows,
-            is_renewal: false,
-            answer_bytes_max: None,
-            is_of_maps: false,
-            predecessors: Vec::new(),
-            turn: None,
-            unwritten: None,
-            staged_maps: None,
-            unexpired: None,
-            blocks: Blocks::Inline(vec![block]),
-        }
+        Self { session, ..Self::new(MapName::default(), Blocks::Inline(vec![block]), grows) }
     }
 }
 

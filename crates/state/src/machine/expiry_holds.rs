@@ -53,9 +53,9 @@ impl<E: Engine> StateMachine<E> {
         }
         // A map may have been dropped, and created again under its name.
         let holds = self.expiry_holds.0.iter().filter(|hold| self.maps.id(&hold.name) == Some(hold.id));
-        let times: HeldTimes = holds
-            .map(|hold| (hold.name.clone(), self.applied.offset.cluster_time_ms(hold.ceiling_ms)))
-            .collect();
+        let in_cluster_time =
+            |hold: &ExpiryHold| (hold.name.clone(), self.applied.offset.cluster_time_ms(hold.ceiling_ms));
+        let times = HeldTimes(holds.map(in_cluster_time).collect());
         if times != self.held_times {
             self.changes.hold_from(index, times.clone());
             self.held_times = times;

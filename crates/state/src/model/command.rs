@@ -253,6 +253,24 @@ pub struct Predecessor {
 }
 
 impl Commit {
+    /// A commit without a session, results or further conditions.
+    pub(crate) fn new(map: MapName, blocks: Blocks, grows: bool) -> Self {
+        Self {
+            map,
+            session: None,
+            grows,
+            is_renewal: false,
+            answer_bytes_max: None,
+            is_of_maps: false,
+            predecessors: Vec::new(),
+            turn: None,
+            unwritten: None,
+            staged_maps: None,
+            unexpired: None,
+            blocks,
+        }
+    }
+
     /// The feature level that the cluster needs for this write; see [`crate::LEVEL`].
     pub fn level(&self) -> u8 {
         match self.answer_bytes_max {

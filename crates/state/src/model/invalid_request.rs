@@ -94,5 +94,15 @@ impl InvalidRequest {
     }
 }
 
+/// Refuses a size or a number above its limit.
+pub(crate) fn at_most(
+    field: &'static str,
+    actual: u64,
+    limit: u64,
+    unit: &'static str,
+) -> Result<(), InvalidRequest> {
+    if actual > limit { Err(InvalidRequest::TooLarge { field, actual, limit, unit }) } else { Ok(()) }
+}
+
 /// The longest address, in bytes.
 pub const ADDRESS_BYTES_MAX: usize = 300;

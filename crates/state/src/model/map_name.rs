@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use raftmap_raft::LogIndex;
 
-use super::invalid_request::InvalidRequest;
+use super::invalid_request::{InvalidRequest, at_most};
 
 /// The name of a map. The default map has the empty name, which is the [`Default`].
 ///
@@ -57,11 +57,7 @@ impl MapName {
         if name.is_empty() {
             return Ok(Self::default());
         }
-        let chars = name.chars().count();
-        if chars > MAP_NAME_CHARS_MAX {
-            let (actual, limit) = (chars as u64, MAP_NAME_CHARS_MAX as u64);
-            return Err(InvalidRequest::TooLarge { field: "map", actual, limit, unit: "characters" });
-        }
+        at_most("map", name.chars().count() as u64, MAP_NAME_CHARS_MAX as u64, "characters")?;
         if name.chars().any(char::is_control) || name.trim() != name {
             let reason = "must have no control characters, and no spaces at its start or end";
             return Err(InvalidRequest::Number { field: "map", reason });

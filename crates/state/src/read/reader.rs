@@ -370,11 +370,7 @@ impl<E: Engine> Reader<E> {
     /// If the engine fails; the node must stop.
     pub fn members(&self) -> Result<Vec<Member>, StateError> {
         let (start, end) = table::MEMBERS_SPAN;
-        let mut members = Vec::new();
-        for row in self.engine.snapshot().range(&start, &end) {
-            members.push(decode_member(row?.1)?);
-        }
-        Ok(members)
+        self.engine.snapshot().range(&start, &end).map(|row| Ok(decode_member(row?.1)?)).collect()
     }
 
     /// The IDs of all removed members, in order.
@@ -383,11 +379,7 @@ impl<E: Engine> Reader<E> {
     /// If the engine fails; the node must stop.
     pub fn removed(&self) -> Result<Vec<NodeId>, StateError> {
         let (start, end) = table::REMOVED_SPAN;
-        let mut removed = Vec::new();
-        for row in self.engine.snapshot().range(&start, &end) {
-            removed.push(table::decode_node_key(&row?.0)?);
-        }
-        Ok(removed)
+        self.engine.snapshot().range(&start, &end).map(|row| Ok(table::decode_node_key(&row?.0)?)).collect()
     }
 
     /// The addresses of members, and of servers that are about to become members, in the order of their IDs. Also

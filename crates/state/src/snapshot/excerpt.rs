@@ -17,7 +17,7 @@ use crate::format::table::{self, Table, VersionedTable};
 use crate::format::versioned::key as versioned_key;
 use crate::format::{Applied, MapIdRow, MapRow};
 use crate::internal::{is_import_key, is_timer};
-use crate::model::key_range::KeyRange;
+use crate::model::key_range::{KeyRange, contains};
 use crate::model::map_name::{MapId, MapName};
 
 /// Filters the rows for an [`Ingest`]. Use the resulting engine only to read the selected keys.
@@ -43,11 +43,6 @@ impl<I> Excerpt<I> {
         Self { ingest, map, ranges, id, elements, sampled_map, sampled_table }
     }
 
-    fn is_in_ranges(&self, key: &[u8]) -> bool {
-        let begun = &self.ranges[..self.ranges.partition_point(|range| range.start <= key)];
-        begun.last().is_some_and(|range| range.ends_after(key))
-    }
-
     /// Returns the value to store for a row, or `None` to drop it. The install has already rejected undecodable rows.
     fn kept(&mut self, row_key: &Bytes, value: Bytes) -> Option<Bytes> {
         match table::of(row_key).ok()? {
@@ -59,7 +54,8 @@ impl<I> Excerpt<I> {
             }
             Table::Map | Table::RowsOfMaps => return self.kept_of_map(row_key, value),
             Table::Versioned(table @ (VersionedTable::Current | VersionedTable::Names))
-                if !(self.map.is_versioned() && self.is_in_ranges(&versioned_key::client_key(row_key))) =>
+                if !(self.map.is_versioned()
+                    && contains(&self.ranges, &versioned_key::client_key(row_key))) =>
             {
                 return (self.sampled_table.replace(table) != Some(table)).then_some(value);
             }
@@ -76,7 +72,7 @@ impl<I> Excerpt<I> {
         if map.is_of_elements() {
             return self.elements.contains(&map).then_some(value);
         }
-        if Some(map) == self.id && self.is_in_ranges(key) {
+        if Some(map) == self.id && contains(&self.ranges, key) {
             self.elements.extend(MapRow::decode(value.clone()).ok()?.elements);
             return Some(value);
         }

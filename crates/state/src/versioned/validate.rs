@@ -1,7 +1,7 @@
 //! Validates requests to the versioned map before they are proposed.
 
 use super::write::leases::TTL_SECONDS_MAX;
-use crate::model::invalid_request::InvalidRequest;
+use crate::model::invalid_request::{InvalidRequest, at_most};
 use crate::model::versioned::request::{Import, Keys, NESTING_MAX, Operand, Operation, Request, Txn};
 use crate::validate::{KEY_BYTES_CEILING, RequestLimits, VALUE_BYTES_CEILING};
 
@@ -37,10 +37,6 @@ fn check_lease(id: i64, ttl_seconds: u64) -> Result<(), InvalidRequest> {
         return Err(InvalidRequest::Number { field: "lease", reason: "needs an ID and a time to live" });
     }
     at_most("ttl", ttl_seconds, TTL_SECONDS_MAX, "seconds")
-}
-
-fn at_most(field: &'static str, actual: u64, limit: u64, unit: &'static str) -> Result<(), InvalidRequest> {
-    if actual > limit { Err(InvalidRequest::TooLarge { field, actual, limit, unit }) } else { Ok(()) }
 }
 
 /// Adds up the size of a request while it is checked.

@@ -16,13 +16,7 @@ const KEPT_MAX: usize = 1024;
 
 /// The held maps, each with the cluster time up to which its keys can expire.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct HeldTimes(Vec<(MapName, u64)>);
-
-impl FromIterator<(MapName, u64)> for HeldTimes {
-    fn from_iter<I: IntoIterator<Item = (MapName, u64)>>(times: I) -> Self {
-        Self(Vec::from_iter(times))
-    }
-}
+pub(crate) struct HeldTimes(pub(crate) Vec<(MapName, u64)>);
 
 impl HeldTimes {
     pub(crate) fn is_empty(&self) -> bool {

@@ -5,7 +5,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use crate::format::DecodeError;
 use crate::format::table::{
     CHANGES, CURRENT, DELETED, DELETIONS, HISTORY, LEASED_KEYS, LEASES, NAMES, SWEEPS, big_endian, check_end,
-    key,
+    decode_id, key,
 };
 use crate::model::key_range::KeyRange;
 use crate::model::versioned::version::Position;
@@ -143,9 +143,7 @@ pub(crate) fn lease(id: i64) -> Bytes {
 }
 
 pub(crate) fn decode_lease(row_key: &Bytes) -> Result<i64, DecodeError> {
-    let (id, next) = big_endian(row_key, 1)?;
-    check_end(row_key, next)?;
-    Ok(id.cast_signed())
+    decode_id(row_key).map(u64::cast_signed)
 }
 
 /// The row that attaches a key to a lease; it has no value.

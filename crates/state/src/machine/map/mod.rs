@@ -11,8 +11,8 @@ use raftmap_raft::LogIndex;
 
 pub(super) use self::blocks::Results;
 use crate::engine::Engine;
-use crate::error::{EngineError, StateError};
-use crate::format::{DecodeError, Head, MapRow, table};
+use crate::error::StateError;
+use crate::format::{Head, MapRow, table};
 use crate::limits::{ANSWER_BASE_BYTES, EXPIRED_KEYS_PER_ENTRY, result_bytes};
 use crate::model::answer::{
     Answer, DeleteAnswer, DropMapAnswer, OperationResult, PutAnswer, Refusal, TxnAnswer,
@@ -37,20 +37,8 @@ enum WriteError {
     Failed(StateError),
 }
 
-impl From<StateError> for WriteError {
-    fn from(error: StateError) -> Self {
-        Self::Failed(error)
-    }
-}
-
-impl From<EngineError> for WriteError {
-    fn from(error: EngineError) -> Self {
-        Self::Failed(error.into())
-    }
-}
-
-impl From<DecodeError> for WriteError {
-    fn from(error: DecodeError) -> Self {
+impl<T: Into<StateError>> From<T> for WriteError {
+    fn from(error: T) -> Self {
         Self::Failed(error.into())
     }
 }
