@@ -150,7 +150,7 @@ impl ClockStatus {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Clock {
     status: ClockStatus,
     /// The last known wall clock times of the other members.
@@ -173,17 +173,7 @@ pub(crate) struct Clock {
 
 impl Clock {
     pub(crate) fn new(skew_max_ms: u64) -> Self {
-        Self {
-            status: ClockStatus { skew_max_ms, ..ClockStatus::default() },
-            peer_clocks: BTreeMap::new(),
-            log_time: None,
-            earlier: None,
-            peer_times: BTreeMap::new(),
-            started_ms: None,
-            slewed_ms: 0,
-            wrong_since_ms: None,
-            reported: [false; 2],
-        }
+        Self { status: ClockStatus { skew_max_ms, ..ClockStatus::default() }, ..Self::default() }
     }
 
     pub(crate) fn status(&self) -> ClockStatus {
@@ -396,11 +386,7 @@ fn median_ms(times: &[u64]) -> u64 {
 }
 
 fn difference_ms(time_ms: u64, from_ms: u64) -> i64 {
-    i64::try_from(i128::from(time_ms) - i128::from(from_ms)).unwrap_or(if time_ms > from_ms {
-        i64::MAX
-    } else {
-        i64::MIN
-    })
+    time_ms.checked_signed_diff(from_ms).unwrap_or(if time_ms > from_ms { i64::MAX } else { i64::MIN })
 }
 
 #[cfg(test)]

@@ -1,10 +1,9 @@
 //! Carries out the effects of a replica that concern its state machine, and reports the results as events.
 
-use raftmap_raft::{Entry, LogIndex, NodeId, Payload};
+use raftmap_raft::{Entry, LogIndex, Payload};
 use raftmap_state::limits::answer_bytes;
 use raftmap_state::{
-    Awaited, Command, ContentDigest, Engine, Member, MemberAddress, Outcome, Records, StateError,
-    StateMachine,
+    Awaited, Command, ContentDigest, Engine, Outcome, Reader, Records, StateError, StateMachine,
 };
 
 use super::event::Event;
@@ -17,32 +16,14 @@ const LARGE_ANSWER_BYTES: u64 = 1 << 10;
 /// The state machine as its thread runs it.
 pub struct StateWorker<E: Engine> {
     machine: StateMachine<E>,
-    members: Vec<Member>,
-    removed: Vec<NodeId>,
-    member_addresses: Vec<MemberAddress>,
-    waiting_learners: Vec<NodeId>,
-    has_identity: bool,
-    introduced: LogIndex,
+    /// The fields of the view that must be read from rows. They rarely change.
+    recorded: StateView,
     scan: Option<ContentDigest>,
 }
 
 impl<E: Engine> StateWorker<E> {
     pub fn new(machine: StateMachine<E>) -> Result<Self, StateError> {
-        let reader = machine.reader();
-        let (members, removed) = (reader.members()?, reader.removed()?);
-        let (introduced, member_addresses) = reader.member_addresses()?;
-        let waiting_learners = waiting_learners(&reader.records());
-        let has_identity = reader.records().cluster_identity().is_some();
-        Ok(Self {
-            machine,
-            members,
-            removed,
-            member_addresses,
-            waiting_learners,
-            has_identity,
-            introduced,
-            scan: None,
-        })
+        Ok(Self { recorded: read_recorded(&machine.reader())?, machine, scan: None })
     }
 
     pub fn machine(&self) -> &StateMachine<E> {
@@ -63,6 +44,7 @@ impl<E: Engine> StateWorker<E> {
     }
 
     pub fn view(&self) -> StateView {
+        let membership_index = self.machine.membership().map_or(LogIndex(0), |known| known.0);
         StateView {
             applied: self.machine.applied().index,
             applied_term: self.machine.applied().term,
@@ -71,22 +53,16 @@ impl<E: Engine> StateWorker<E> {
             time_offset: self.machine.time_offset(),
             next_deadline_ms: self.machine.next_deadline_ms(),
             level: self.machine.level(),
-            has_identity: self.has_identity,
             digest: self.machine.running_digest().0,
             milestone: self
                 .machine
                 .milestone()
                 .map(|(index, digest)| StateDigest { index, digest: digest.0 }),
-            members: self.members.clone(),
-            removed: self.removed.clone(),
-            member_addresses: self.member_addresses.clone(),
-            waiting_learners: self.waiting_learners.clone(),
             users_version: self.machine.users_version(),
             scanned_ms: self.machine.scanned_ms(),
             satisfied: self.machine.satisfied(),
-            members_index: self
-                .introduced
-                .max(self.machine.membership().map_or(LogIndex(0), |known| known.0)),
+            members_index: self.recorded.members_index.max(membership_index),
+            ..self.recorded.clone()
         }
     }
 
@@ -152,12 +128,7 @@ impl<E: Engine> StateWorker<E> {
         }
         // Only entries with this result can change the recorded members, and they are rare.
         if outcomes.iter().any(|outcome| matches!(outcome.result, Ok(raftmap_state::Answer::Done))) {
-            let reader = self.machine.reader();
-            self.members = reader.members()?;
-            self.removed = reader.removed()?;
-            self.has_identity = reader.records().cluster_identity().is_some();
-            self.waiting_learners = waiting_learners(&reader.records());
-            (self.introduced, self.member_addresses) = reader.member_addresses()?;
+            self.recorded = read_recorded(&self.machine.reader())?;
         }
         Ok(Event::Applied { outcomes, view: self.view() })
     }
@@ -178,8 +149,20 @@ impl<E: Engine> StateWorker<E> {
     }
 }
 
-fn waiting_learners(records: &Records) -> Vec<NodeId> {
-    records.of_members(Records::WAITS_FOR_PROMOTION).map(|(id, _)| id).collect()
+/// A view with only the members and the identity. Its `members_index` covers only their addresses.
+fn read_recorded<E: Engine>(reader: &Reader<E>) -> Result<StateView, StateError> {
+    let (members, removed) = (reader.members()?, reader.removed()?);
+    let (members_index, member_addresses) = reader.member_addresses()?;
+    let records = reader.records();
+    Ok(StateView {
+        members,
+        removed,
+        member_addresses,
+        members_index,
+        waiting_learners: records.of_members(Records::WAITS_FOR_PROMOTION).map(|(id, _)| id).collect(),
+        has_identity: records.cluster_identity().is_some(),
+        ..StateView::default()
+    })
 }
 
 fn is_scan(entry: &Entry) -> bool {

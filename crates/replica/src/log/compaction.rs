@@ -63,7 +63,7 @@ pub(crate) struct Compaction {
 }
 
 impl Compaction {
-    pub(crate) fn new(config: CompactionConfig, size: LogSize) -> Self {
+    pub(crate) fn new(config: CompactionConfig, size: LogSize, share_bytes_max: u64) -> Self {
         let max_bytes = if config.max_bytes == 0 { UNMEASURED_BYTES } else { config.max_bytes };
         Self {
             config,
@@ -72,15 +72,11 @@ impl Compaction {
             last_end: None,
             awaited: None,
             max_bytes: max_bytes.max(config.start_bytes),
-            share_bytes_max: u64::MAX,
+            share_bytes_max,
             is_extended: false,
             corrupted: None,
             space_low: false,
         }
-    }
-
-    pub(crate) fn with_share_up_to(self, share_bytes_max: u64) -> Self {
-        Self { share_bytes_max, ..self }
     }
 
     /// Records a write to the log.
@@ -253,7 +249,7 @@ mod tests {
     }
 
     fn compaction() -> Compaction {
-        Compaction::new(CONFIG, LogSize::default())
+        Compaction::new(CONFIG, LogSize::default(), u64::MAX)
     }
 
     #[test]
@@ -334,7 +330,7 @@ mod tests {
     fn the_limit_is_a_share_of_the_disk_unless_it_is_set() {
         let limit = |max_bytes: u64, free_bytes| {
             let config = CompactionConfig { max_bytes, ..CONFIG };
-            let mut compaction = Compaction::new(config, LogSize::default()).with_share_up_to(20_000_000);
+            let mut compaction = Compaction::new(config, LogSize::default(), 20_000_000);
             compaction.wrote(&append(1, 20));
             compaction.measured(spare(free_bytes));
             compaction.max_bytes()
@@ -386,7 +382,7 @@ mod tests {
     fn a_nearly_full_disk_compacts_a_large_log() {
         let [start_bytes, tail_bytes] = [100, 25].map(|times| times * LOW_BYTES);
         let config = CompactionConfig { start_bytes, tail_bytes, max_bytes: 0 };
-        let mut compaction = Compaction::new(config, LogSize::default());
+        let mut compaction = Compaction::new(config, LogSize::default(), u64::MAX);
         let payload = Payload::Command(Bytes::from(vec![0; 4 << 20]));
         for index in 1..=40 {
             let entry = Entry { term: Term(1), index: LogIndex(index), payload: payload.clone() };

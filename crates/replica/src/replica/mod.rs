@@ -175,8 +175,7 @@ impl Replica {
             read_rounds: ReadRounds::default(),
             gathering_reads: Gathering::new(config.concurrent_requests_min),
             gathering_writes: Gathering::new(config.concurrent_requests_min),
-            compaction: Compaction::new(config.compaction, log_size)
-                .with_share_up_to(config.log_share_bytes_max),
+            compaction: Compaction::new(config.compaction, log_size, config.log_share_bytes_max),
             retention: Retention::new(config.retention_ticks),
             kept_for: Vec::new(),
             copying: Copying::default(),

@@ -7,7 +7,7 @@ use crate::interface::event::Now;
 const FORMATION_WAITS: u64 = 5;
 
 /// Without a leader, requests wait for the next one, since elections are short. After a while they fail.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct LeaderWatch {
     wait_ms: u64,
     /// Whether this server does not belong to a cluster yet.
@@ -25,15 +25,7 @@ pub(crate) struct LeaderWatch {
 
 impl LeaderWatch {
     pub(crate) fn new(wait_ms: u64) -> Self {
-        Self {
-            wait_ms,
-            is_new: false,
-            absent_since_ms: None,
-            expected: false,
-            has_given_up: false,
-            elsewhere_since_ms: None,
-            is_settled_elsewhere: false,
-        }
+        Self { wait_ms, ..Self::default() }
     }
 
     /// Whether there is a leader, or requests still wait for the next one.
