@@ -20,37 +20,30 @@ pub struct Damage {
 }
 
 /// Why a log is damaged and not just torn.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DamageReason {
     /// The checksum is wrong or the disk cannot read the block: corruption, a bad sector, or a device that tears
     /// blocks.
+    #[error("the block cannot be read, or its checksum is wrong")]
     Checksum,
     /// The block is valid but belongs elsewhere: the disk misdirected a write.
+    #[error("the block belongs to another position")]
     Misplaced,
     /// The block is valid but belongs to another cluster, node or group.
+    #[error("the block belongs to another cluster, server or group")]
     Foreign,
     /// A batch is missing before later ones: the disk lost a write.
+    #[error("a batch is missing, although later ones exist")]
     Missing,
     /// The batch is valid but does not follow the previous one: the disk lost a write, and a later one took its place.
+    #[error("the batch does not follow the previous one")]
     Chain,
     /// The length of the segment's file does not match its batches.
+    #[error("the file has the wrong length")]
     Length,
     /// The blocks are valid but contradict each other.
+    #[error("the blocks contradict each other")]
     Inconsistent,
-}
-
-impl fmt::Display for DamageReason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Checksum => "the block cannot be read, or its checksum is wrong",
-            Self::Misplaced => "the block belongs to another position",
-            Self::Foreign => "the block belongs to another cluster, server or group",
-            Self::Missing => "a batch is missing, although later ones exist",
-            Self::Chain => "the batch does not follow the previous one",
-            Self::Length => "the file has the wrong length",
-            Self::Inconsistent => "the blocks contradict each other",
-        })
-    }
 }
 
 impl fmt::Display for Damage {

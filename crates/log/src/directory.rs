@@ -59,16 +59,6 @@ pub(crate) fn log_ids(identity: &Identity, group: GroupId) -> LogIds {
     LogIds { cluster: identity.cluster(), node: identity.node(), group }
 }
 
-/// Creates a data directory.
-pub(crate) fn init<D: Disk>(
-    disk: &D,
-    dir: &Path,
-    identity: &Identity,
-    options: &LogOptions,
-) -> Result<(), InitError> {
-    init_at(disk, dir, identity, options, None, || Ok(()))
-}
-
 /// Creates a data directory with everything that `make_state` creates there. If there is a `base`, the log starts after
 /// it. The directory becomes valid only when the last file gets its name.
 pub(crate) fn init_at<D: Disk, E: From<InitError>>(

@@ -179,10 +179,3 @@ pub struct Space {
     /// The size of the file system, in bytes.
     pub total_bytes: u64,
 }
-
-impl Space {
-    /// Whether less than `reserve_bytes` are free.
-    pub fn is_below(&self, reserve_bytes: u64) -> bool {
-        self.free_bytes < reserve_bytes
-    }
-}

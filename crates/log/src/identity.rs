@@ -304,15 +304,15 @@ impl<'a> Lines<'a> {
         u64::try_from(self.number(key, radix)?).map_err(|_| IdentityError::Malformed(self.number))
     }
 
+    /// The three words of the next value.
+    fn words(&mut self, key: &str) -> Result<[&'a str; 3], IdentityError> {
+        let words: Vec<_> = self.value(key)?.split(' ').collect();
+        words.try_into().map_err(|_| IdentityError::Malformed(self.number))
+    }
+
     fn restored_from(&mut self) -> Result<RestoredFrom, IdentityError> {
-        let value = self.value(RESTORED)?;
+        let [index, term, digest] = self.words(RESTORED)?;
         let malformed = IdentityError::Malformed(self.number);
-        let mut parts = value.split(' ');
-        let (Some(index), Some(term), Some(digest), None) =
-            (parts.next(), parts.next(), parts.next(), parts.next())
-        else {
-            return Err(malformed);
-        };
         let number = |text: &str| text.parse::<u64>().map_err(|_| malformed.clone());
         Ok(RestoredFrom {
             position: LogPosition { term: Term(number(term)?), index: LogIndex(number(index)?) },
@@ -321,16 +321,9 @@ impl<'a> Lines<'a> {
     }
 
     fn member(&mut self, key: &str) -> Result<ServerAddresses, IdentityError> {
-        let value = self.value(key)?;
-        let malformed = IdentityError::Malformed(self.number);
-        let mut parts = value.split(' ');
-        let (Some(node), Some(peer), Some(client), None) =
-            (parts.next(), parts.next(), parts.next(), parts.next())
-        else {
-            return Err(malformed);
-        };
+        let [node, peer, client] = self.words(key)?;
         Ok(ServerAddresses {
-            node: NodeId(node.parse().map_err(|_| malformed)?),
+            node: NodeId(node.parse().map_err(|_| IdentityError::Malformed(self.number))?),
             peer_address: peer.to_owned(),
             client_address: client.to_owned(),
         })

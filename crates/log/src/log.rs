@@ -73,7 +73,7 @@ impl<D: Disk> Log<D> {
     /// # Errors
     /// If `dir` is not empty, for example after an interrupted `init`, or the disk fails.
     pub fn init(disk: &D, dir: &Path, identity: &Identity, options: &LogOptions) -> Result<(), InitError> {
-        directory::init(disk, dir, identity, options)
+        directory::init_at(disk, dir, identity, options, None, || Ok(()))
     }
 
     /// Creates a data directory for a cluster that continues from an existing state: its log starts after `base`, in

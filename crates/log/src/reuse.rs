@@ -85,7 +85,7 @@ impl Reuse {
     }
 
     fn is_space_low(&self, space: Space) -> bool {
-        space.is_below(self.required_bytes.load(Ordering::Relaxed).saturating_mul(2))
+        space.free_bytes < self.required_bytes.load(Ordering::Relaxed).saturating_mul(2)
     }
 
     /// Durably removes a segment from the log, and keeps it for reuse if possible.

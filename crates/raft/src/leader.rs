@@ -182,7 +182,7 @@ impl Leader {
         self.quorum_elapsed = 0;
         let is_active =
             |id: NodeId| id == core.id() || self.progress.get(&id).is_some_and(Progress::is_in_quorum_check);
-        let alive = quorum::is_quorum(core.membership(), is_active);
+        let alive = core.membership().is_quorum(is_active);
         self.progress.values_mut().for_each(Progress::begin_quorum_period);
         (!alive).then_some(StepDownReason::NoQuorum)
     }
@@ -224,8 +224,7 @@ impl Leader {
         let mut contacted = vec![core.id()];
         for (_, id) in others {
             let membership = core.membership();
-            let counts =
-                membership.is_voter(id) && !quorum::is_quorum(membership, |id| contacted.contains(&id));
+            let counts = membership.is_voter(id) && !membership.is_quorum(|id| contacted.contains(&id));
             if let Some(progress) =
                 self.progress.get_mut(&id).filter(|_| counts || self.reads.has_waiting_read_from(id))
             {

@@ -24,7 +24,7 @@ impl Membership {
     /// Whether the nodes for which `holds` returns true form a quorum: a majority of the voters and, in a joint
     /// configuration, also of the previous voters.
     pub fn is_quorum(&self, holds: impl Fn(NodeId) -> bool) -> bool {
-        is_quorum(self, holds)
+        halves(self).all(|voters| voters.iter().filter(|id| holds(**id)).count() >= majority(voters))
     }
 }
 
@@ -51,11 +51,6 @@ pub(crate) fn tally(membership: &Membership, vote: impl Fn(NodeId) -> Option<boo
         all_won &= yes >= majority(voters);
     }
     if all_won { Tally::Won } else { Tally::Open }
-}
-
-/// Whether the nodes for which `holds` returns true form a quorum.
-pub(crate) fn is_quorum(membership: &Membership, holds: impl Fn(NodeId) -> bool) -> bool {
-    halves(membership).all(|voters| voters.iter().filter(|id| holds(**id)).count() >= majority(voters))
 }
 
 /// The greatest value that a quorum has reached, given the value of each node. Computes the commit index from match
@@ -98,8 +93,8 @@ mod tests {
     #[test]
     fn half_of_an_even_cluster_is_no_quorum() {
         let four = Membership::of_voters(ids(&[1, 2, 3, 4]));
-        assert!(!is_quorum(&four, |id| id.0 <= 2));
-        assert!(is_quorum(&four, |id| id.0 <= 3));
+        assert!(!four.is_quorum(|id| id.0 <= 2));
+        assert!(four.is_quorum(|id| id.0 <= 3));
         assert_eq!(quorum_value(&four, |id| [0, 9, 9, 5, 5][usize::try_from(id.0).unwrap()]), 5);
         assert_eq!(quorum_value(&four, |id| [0, 9, 9, 5, 4][usize::try_from(id.0).unwrap()]), 5);
         assert_eq!(quorum_value(&four, |id| [0, 9, 9, 3, 4][usize::try_from(id.0).unwrap()]), 4);
@@ -110,8 +105,8 @@ mod tests {
     fn a_joint_configuration_needs_a_majority_of_each_half() {
         let joint =
             Membership { voters: ids(&[3, 4, 5]), voters_outgoing: ids(&[1, 2, 3]), ..Membership::default() };
-        assert!(!is_quorum(&joint, |id| id.0 >= 3), "three of five in total, but only one outgoing voter");
-        assert!(is_quorum(&joint, |id| id.0 >= 2 && id.0 <= 4));
+        assert!(!joint.is_quorum(|id| id.0 >= 3), "three of five in total, but only one outgoing voter");
+        assert!(joint.is_quorum(|id| id.0 >= 2 && id.0 <= 4));
     }
 
     /// Scenarios 10 and 34.
@@ -119,14 +114,14 @@ mod tests {
     fn learners_and_unknown_nodes_do_not_count() {
         let membership =
             Membership { voters: ids(&[1, 2, 3]), learners: ids(&[4, 5]), ..Membership::default() };
-        assert!(!is_quorum(&membership, |id| id.0 == 1 || id.0 >= 4));
+        assert!(!membership.is_quorum(|id| id.0 == 1 || id.0 >= 4));
         assert_eq!(tally(&membership, |id| (id.0 != 2 && id.0 != 3).then_some(true)), Tally::Open);
     }
 
     #[test]
     fn an_empty_set_of_voters_is_no_quorum() {
         let nobody = Membership::default();
-        assert!(!is_quorum(&nobody, |_| true));
+        assert!(!nobody.is_quorum(|_| true));
         assert_eq!(quorum_value(&nobody, |_| 7), 0);
     }
 
@@ -144,7 +139,7 @@ mod tests {
                 ..Membership::default()
             };
             let value = |id: NodeId| values[usize::try_from(id.0).unwrap()];
-            let by_counting = (0..6).rev().find(|v| is_quorum(&membership, |id| value(id) >= *v));
+            let by_counting = (0..6).rev().find(|v| membership.is_quorum(|id| value(id) >= *v));
             prop_assert_eq!(Some(quorum_value(&membership, value)), by_counting);
         }
     }

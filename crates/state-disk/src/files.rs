@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex};
 use std::vec::IntoIter;
 
 use raftmap_os::descriptors::retry;
@@ -53,12 +53,6 @@ struct Findings {
     first: Option<EngineError>,
 }
 
-impl Findings {
-    fn of(shared: &Mutex<Self>) -> MutexGuard<'_, Self> {
-        locked(shared)
-    }
-}
-
 impl FileCheck {
     /// Checks `files`. They must exist as long as `held` does.
     pub(crate) fn new(files: Vec<WrittenFile>, held: impl Any + Send) -> Self {
@@ -91,7 +85,7 @@ impl FileCheck {
             let found = Arc::clone(&found);
             file.verify().map(move |verified| match verified {
                 Err(error) if error.is_damage() => {
-                    Findings::of(&found).files.insert((owner, nth));
+                    locked(&found).files.insert((owner, nth));
                     Ok(0)
                 }
                 verified => verified,
@@ -104,7 +98,7 @@ impl FileCheck {
         let found = Arc::clone(&findings);
         let rows = references.into_iter().flatten().map(move |reference| {
             let (key, Use::Value { owner, address, .. }) = reference? else { return Ok(ROW_BYTES) };
-            let (files, mut found) = (values.of(owner), Findings::of(&found));
+            let (files, mut found) = (values.of(owner), locked(&found));
             if files.find(address).is_ok_and(|nth| !found.files.contains(&(owner, nth))) {
                 return Ok(ROW_BYTES);
             }
@@ -116,7 +110,7 @@ impl FileCheck {
             }
             Ok(ROW_BYTES + u64::from(address.bytes))
         });
-        let first_value = std::iter::from_fn(move || Findings::of(&findings).first.take().map(Err));
+        let first_value = std::iter::from_fn(move || locked(&findings).first.take().map(Err));
         Self { further: Box::new(records.chain(failed).chain(rows).chain(first_value)), ..self }
     }
 

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use raftmap_raft::{Entry, GroupId, Payload};
-use raftmap_state::{MapName, Body, Command, Engine, MemoryEngine, RowChange, Scan, StateMachine};
+use raftmap_state::{Body, Command, Engine, MapName, MemoryEngine, RowChange, Scan, StateMachine};
 
 /// The group of the state machine. Rows may name another one.
 const GROUP: GroupId = GroupId(1);

@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftmap_raft::{Entry, GroupId, LogIndex, NodeId};
-use raftmap_state::{MapName, 
-    ChangeCause, KeyRange, MapChange, MemoryEngine, Moment, Record, Scan, StateMachine, Watch, WatchFrom,
-    WatchPage, Watcher as Cursor,
+use raftmap_state::{
+    ChangeCause, KeyRange, MapChange, MapName, MemoryEngine, Moment, Record, Scan, StateMachine, Watch,
+    WatchFrom, WatchPage, Watcher as Cursor,
 };
 
 use crate::oracle::{Checked, Violation, broken};

@@ -34,7 +34,7 @@ impl Disk for ReadOnlyDisk {
     }
 
     fn open(&self, path: &Path) -> io::Result<ReadOnlyFile> {
-        Ok(ReadOnlyFile(RealFile::new(File::open(path)?)))
+        Ok(ReadOnlyFile(RealFile(File::open(path)?)))
     }
 
     fn open_uncached(&self, path: &Path) -> io::Result<Option<ReadOnlyFile>> {

@@ -21,13 +21,7 @@ pub struct RealDisk;
 
 /// An open file.
 #[derive(Debug)]
-pub struct RealFile(File);
-
-impl RealFile {
-    pub(super) fn new(file: File) -> Self {
-        Self(file)
-    }
-}
+pub struct RealFile(pub(super) File);
 
 /// New files are synced in pieces of this size, so that concurrent syncs wait for one piece only.
 const PIECE_BYTES: u64 = 1 << 20;

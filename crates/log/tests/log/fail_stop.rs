@@ -135,7 +135,6 @@ fn a_full_disk_fails_the_log() {
     let mut log = new_log(&disk);
     let free = log.space(0).unwrap();
     assert_eq!(free.total_bytes, 150_000);
-    assert!(free.is_below(free.free_bytes + 1) && !free.is_below(free.free_bytes));
     log.write(&[term(1, 1)]).unwrap();
     let mut last = 0;
     let error = loop {

@@ -11,7 +11,6 @@ use crate::io::{ChangeRefusal, Event, FailReason, Outcome, StepDownReason};
 use crate::membership::Membership;
 use crate::outbox::Free;
 use crate::progress::Progress;
-use crate::quorum;
 use crate::raft::Role;
 
 /// For how many heartbeat intervals the leader keeps sending to a removed server, so that it learns of its removal.
@@ -69,7 +68,7 @@ impl Leader {
         }
         let next = Membership { voters: voters.clone(), ..Membership::default() };
         let available = |id| id == core.id() || self.progress.get(&id).is_some_and(Progress::is_healthy);
-        if !quorum::is_quorum(&next, available) {
+        if !next.is_quorum(available) {
             let available = voters.iter().filter(|id| available(**id)).count();
             return Err(ChangeRefusal::NoQuorum { available, voters: voters.len() });
         }
