@@ -4,8 +4,12 @@ use bytes::buf::Limit;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use connectrpc::envelope::HEADER_SIZE;
 
-use super::buffers::{self, LONG_BYTES};
 use super::stream_end::StreamError;
+
+/// A longer frame is read directly into a buffer of its own.
+const LONG_BYTES: usize = 16 << 10;
+/// The most that is allocated for a frame before its bytes arrive.
+const RESERVED_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Debug)]
 pub(super) struct Assembler {
@@ -59,13 +63,13 @@ impl Assembler {
                 return Ok(None);
             }
             // Copied, because entries stay in memory for a while and would keep the whole buffer.
-            let mut buffer = buffers::for_frame(length);
+            let mut buffer = BytesMut::with_capacity(length.min(RESERVED_BYTES_MAX));
             buffer.extend_from_slice(&rest[..length.min(rest.len())]);
             self.received.advance(HEADER_SIZE + buffer.len());
             self.long = Some(LongFrame { kind, length, buffer });
         }
         let complete = self.long.take_if(|frame| frame.buffer.len() == frame.length);
-        Ok(complete.map(|frame| (frame.kind, buffers::freeze(frame.buffer))))
+        Ok(complete.map(|frame| (frame.kind, frame.buffer.freeze())))
     }
 }
 

@@ -23,7 +23,7 @@
 //! | `arrivals` | tells the replica that a peer is alive while a long frame arrives |
 //! | `pending_handshakes` | limits connections that have not identified themselves |
 //! | `frames` | sends and receives frames, directly over TLS or through `grpc` |
-//! | `assembler`, `buffers` | divide received bytes into frames, and reuse the memory of long ones |
+//! | `assembler` | divides received bytes into frames |
 //! | `connection`, `grpc`, `socket` | send and receive frames over HTTP/2 and gRPC, with flow control and pings |
 //! | `stream_end` | defines the statuses and errors with which a stream ends |
 //! | `wire` | converts batches to the messages of `peer.proto` |
@@ -38,7 +38,6 @@
 
 mod arrivals;
 mod assembler;
-mod buffers;
 mod callbacks;
 mod connection;
 mod contacts;

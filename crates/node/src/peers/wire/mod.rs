@@ -16,7 +16,7 @@ mod snapshot;
 mod tests;
 
 use buffa::{DecodeOptions, Message as _, SizeCache};
-use bytes::{BufMut, Bytes};
+use bytes::{BufMut, Bytes, BytesMut};
 use connectrpc::envelope::HEADER_SIZE;
 use raftmap_proto::peer;
 use raftmap_proto::peer::raft_message::Body as WireBody;
@@ -32,7 +32,6 @@ use self::fields::{
 };
 use self::hello::{Hello, Rival};
 pub(super) use self::snapshot::{Denied, SnapshotFrame, SnapshotRequest};
-use super::buffers;
 use super::events::Refusal;
 
 /// Memory limit for the decoded lists of a frame, as a multiple of the maximum frame size. The shortest message needs
@@ -96,11 +95,11 @@ impl Frame {
         if bytes > bytes_max {
             return Err(TooLarge { bytes, limit: bytes_max });
         }
-        let mut out = buffers::for_frame(HEADER_SIZE + bytes);
+        let mut out = BytesMut::with_capacity(HEADER_SIZE + bytes);
         out.put_u8(0);
         out.put_u32(size);
         frame.write_to(&mut sizes, &mut out);
-        Ok(buffers::freeze(out))
+        Ok(out.freeze())
     }
 
     /// Decodes a gRPC message without its prefix. `bytes_max` is the maximum size of a frame.
