@@ -3,8 +3,7 @@
 //!
 //! Most clients send the next request soon after a response. If the first requests were sent at once, many clients
 //! would form small groups, and each group costs the servers as much as a large one. So half of the concurrent requests
-//! are sent together while the other half is being answered. On 64 connections, that gives 1.1 times the rate of puts
-//! and of `SET`s.
+//! are sent together while the other half is being answered. On 64 connections, that gives 1.1 times the rate of puts.
 //!
 //! A slow disk is different: the servers idle while it syncs, and with two groups each write waits for two syncs. So all
 //! concurrent writes are sent together, however few. With syncs of 4 ms, that gives 8 clients 1.8 times the rate.

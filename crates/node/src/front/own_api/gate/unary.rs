@@ -1,7 +1,7 @@
 //! Runs unary calls of gRPC and Connect whose message has been read.
 //!
-//! `connectrpc` would copy the headers and read the body once more. Avoiding that gives 1.04 times the rate of gets
-//! with 64 concurrent calls, and 1.4 times in a third less memory with 8,000. `connectrpc` still decodes and encodes
+//! `connectrpc` would copy the headers and read the body once more. Avoiding that gives 1.2 times the rate of gets
+//! with 256 concurrent calls, and 1.4 times in a third less memory with 8,000. `connectrpc` still decodes and encodes
 //! the messages, and serves the less common forms of a call: GET, gRPC-Web, and those that it refuses.
 
 use bytes::{BufMut, Bytes};

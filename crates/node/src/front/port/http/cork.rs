@@ -1,7 +1,8 @@
 //! Combines the writes of a connection, and shows its reads to the [guard against floods](super::floods).
 //!
 //! `h2` flushes after each response of 256 bytes or more, which takes a system call and a TLS record. A corked
-//! connection ignores these flushes. Its owner flushes once, when `h2` has nothing more to write.
+//! connection ignores these flushes. Its owner flushes once, when `h2` has nothing more to write. That gives 256
+//! clients of the etcd port 1.2 times the rate of gets.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
