@@ -16,8 +16,8 @@ pub enum Unready {
     /// Requests would fail for this reason.
     #[error("{0}")]
     Fails(Reason),
-    /// The cluster has just formed, or has data of an old version.
-    #[error("the cluster is about to reach feature level {0}")]
+    /// The cluster has just formed, or has data of an old version. An old leader waits for absent members.
+    #[error("the cluster has not reached feature level {0} yet; if its leader is older, upgrade that, too")]
     Forming(u8),
     /// The server has not reached the state that it had before its start.
     #[error("this server has restarted, and is applying its log again")]

@@ -2,10 +2,10 @@
 //! released program.
 
 use std::env;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, Mutex};
-use std::thread;
+use std::thread::{self, JoinHandle};
 
 use futures::TryStreamExt;
 use raftmap_client::typed::Transaction;
@@ -30,8 +30,12 @@ pub(crate) fn old_binary() -> PathBuf {
 
 /// Replaces the program of a command by this version, and keeps the arguments.
 pub(crate) fn use_new_binary(command: &mut Command) {
+    use_binary(command, Path::new(NEW_BINARY));
+}
+
+fn use_binary(command: &mut Command, program: &Path) {
     let arguments: Vec<_> = command.get_args().map(ToOwned::to_owned).collect();
-    *command = Command::new(NEW_BINARY);
+    *command = Command::new(program);
     command.args(arguments);
 }
 
@@ -150,52 +154,123 @@ async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
     println!("server {leader} of the newer program led server {last} of the older one");
 }
 
+/// Puts keys with the command line of a released version.
+struct OldWriter {
+    acknowledged: Arc<Mutex<Vec<String>>>,
+    thread: JoinHandle<()>,
+}
+
+impl OldWriter {
+    fn start(world: &World, program: PathBuf) -> Self {
+        let (endpoints, certs) = (world.endpoints().join(","), world.certs_dir());
+        let acknowledged = Arc::new(Mutex::new(Vec::new()));
+        let keys = Arc::downgrade(&acknowledged);
+        let thread = thread::spawn(move || {
+            for (nth, keys) in std::iter::from_fn(|| keys.upgrade()).enumerate() {
+                let (key, mut put) = (format!("key-{nth}"), Command::new(&program));
+                put.env("RAFTMAP_ENDPOINTS", &endpoints).env("RAFTMAP_CERTS", &certs);
+                if put.args(["put", &key, &key, "--timeout-ms", "2000"]).output().unwrap().status.success() {
+                    keys.lock().unwrap().push(key);
+                }
+            }
+        });
+        Self { acknowledged, thread }
+    }
+
+    async fn more(&self) {
+        let count = || self.acknowledged.lock().unwrap().len();
+        let before = count();
+        until("more writes", async || (count() >= before + 10).then_some(())).await;
+    }
+
+    /// Stops, and checks that the cluster has each acknowledged key.
+    async fn verify(self, world: &World) {
+        let keys = self.acknowledged.lock().unwrap().clone();
+        drop(self.acknowledged);
+        self.thread.join().unwrap();
+        world.agree(&world.ids()).await;
+        let client = world.client().await.unwrap();
+        for key in keys {
+            assert_eq!(must_get(&client, &key).await, Some(key));
+        }
+    }
+}
+
+fn too_old_binary() -> PathBuf {
+    env::var_os("RAFTMAP_TOO_OLD_BINARY").expect(".ci/run upgrades sets it").into()
+}
+
+/// A cluster of a version that is too old, in which the first server was upgraded and refuses the others.
+async fn begin_mistaken_upgrade() -> (World, OldWriter, [NodeId; 3]) {
+    let mut world = World::create_for_failover(3, |plan| plan.program = too_old_binary()).await;
+    world.start_all().await.unwrap();
+    // Today's client refuses such servers.
+    let writer = OldWriter::start(&world, too_old_binary());
+    let ids: [NodeId; 3] = world.ids().try_into().unwrap();
+    writer.more().await;
+    let mark = world.log_mark(ids[0]);
+    world.restart_new(ids[0]).await;
+    world.wait_for_log(ids[0], mark, "stop all servers, and start the new version on each").await;
+    writer.more().await;
+    (world, writer, ids)
+}
+
 /// The new version refuses the old one, so writes pause while neither has a majority.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a released program: .ci/run upgrades"]
 async fn a_mistaken_rolling_upgrade_from_a_version_that_is_too_old_loses_nothing() {
-    let program = PathBuf::from(env::var_os("RAFTMAP_TOO_OLD_BINARY").expect(".ci/run sets it"));
-    let mut world = World::create_for_failover(3, |plan| plan.program.clone_from(&program)).await;
-    world.start_all().await.unwrap();
-    // Today's client refuses such servers, so their own command writes.
-    let (endpoints, certs) = (world.endpoints().join(","), world.certs_dir());
-    let acknowledged = Arc::new(Mutex::new(Vec::new()));
-    let keys = Arc::downgrade(&acknowledged);
-    let writer = thread::spawn(move || {
-        for (nth, keys) in std::iter::from_fn(|| keys.upgrade()).enumerate() {
-            let (key, mut put) = (format!("key-{nth}"), Command::new(&program));
-            put.env("RAFTMAP_ENDPOINTS", &endpoints).env("RAFTMAP_CERTS", &certs);
-            if put.args(["put", &key, &key, "--timeout-ms", "2000"]).output().unwrap().status.success() {
-                keys.lock().unwrap().push(key);
-            }
-        }
-    });
-    let more_writes = async || {
-        let count = || acknowledged.lock().unwrap().len();
-        let before = count();
-        until("more writes", async || (count() >= before + 10).then_some(())).await;
-    };
-
-    let [first, second, last]: [NodeId; 3] = world.ids().try_into().unwrap();
-    more_writes().await;
-    let mark = world.log_mark(first);
-    world.restart_new(first).await;
-    world.wait_for_log(first, mark, "stop all servers, and start the new version on each").await;
-    more_writes().await;
+    let (mut world, writer, [first, second, last]) = begin_mistaken_upgrade().await;
     world.restart_new(second).await;
     world.wait_for_level(&[first, second], LEVEL_MIN.into()).await;
-    more_writes().await;
+    writer.more().await;
     world.restart_new(last).await;
-    more_writes().await;
+    writer.more().await;
+    writer.verify(&world).await;
+}
 
-    let keys = acknowledged.lock().unwrap().clone();
-    drop(acknowledged);
-    writer.join().unwrap();
-    world.agree(&[first, second, last]).await;
-    let client = world.client().await.unwrap();
-    for key in keys {
-        assert_eq!(must_get(&client, &key).await, Some(key));
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a released program: .ci/run upgrades"]
+async fn the_advice_after_a_mistaken_rolling_upgrade_completes_it() {
+    let (mut world, writer, ids) = begin_mistaken_upgrade().await;
+    for id in ids {
+        assert!(world.stop(id).await.unwrap().success(), "server {id}");
     }
+    world.start_changed(&ids, |_, command| use_new_binary(command)).await;
+    world.wait_for_level(&ids, LEVEL.into()).await;
+    writer.more().await;
+    writer.verify(&world).await;
+}
+
+/// An absent member has kept a cluster of the latest release below the minimum level.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a released program: .ci/run upgrades"]
+async fn an_upgrade_after_an_unfinished_one_keeps_the_cluster_available() {
+    let mut world = World::create_for_failover(3, |plan| plan.program = too_old_binary()).await;
+    world.start_all().await.unwrap();
+    let writer = OldWriter::start(&world, old_binary());
+    let [first, second, absent]: [NodeId; 3] = world.ids().try_into().unwrap();
+    writer.more().await;
+    world.kill(absent).unwrap();
+    for id in [first, second] {
+        assert!(world.stop(id).await.unwrap().success(), "server {id}");
+    }
+    world.start_changed(&[first, second], |_, command| use_binary(command, &old_binary())).await;
+    writer.more().await;
+
+    let leader = world.agree(&[first, second]).await;
+    let follower = world.others(&[leader, absent])[0];
+    let level =
+        world.status_when(leader, "with a level", |status| status.feature_level > 0).await.feature_level;
+    assert!(level < LEVEL_MIN.into(), "level {level}");
+    world.restart_new(follower).await;
+    let names_remedy = |status: &MemberStatus| status.problem.contains("upgrade that, too");
+    world.status_when(follower, "unready under the older leader", names_remedy).await;
+    writer.more().await;
+    world.restart_new(leader).await;
+    world.wait_for_level(&[first, second], LEVEL_MIN.into()).await;
+    writer.more().await;
+    world.start_new(absent).await;
+    writer.verify(&world).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
