@@ -17,7 +17,7 @@ const ONLY_SERVE: [(&str, &str); 13] = [
     ("node/src/node/config.rs", "certs"),
     ("node/src/node/config.rs", "data"),
     ("node/src/node/copies.rs", "members"),
-    ("node/src/api/mod.rs", "etcd-listen"),
+    ("node/src/api/requests.rs", "etcd-listen"),
     ("node/src/startup/certificates.rs", "certs"),
     ("node/src/startup/certificates.rs", "ca"),
     ("node/src/startup/certificates.rs", "cert"),
@@ -59,7 +59,7 @@ fn recommended_by<'a>(names: &[&str], help: &'a str) -> BTreeSet<&'a str> {
     let mut recommended = BTreeSet::new();
     for path in names.iter().flat_map(|name| files_below(&crates.join(name).join("src"))) {
         let file = path.strip_prefix(crates).unwrap().to_str().unwrap();
-        let is_shared = !["/local_cluster/", "/program/", "/tests"].iter().any(|part| file.contains(part));
+        let is_shared = !["/program/", "/tests"].iter().any(|part| file.contains(part));
         if !file.ends_with(".rs") || !is_shared {
             continue;
         }
@@ -82,7 +82,7 @@ fn a_test_follows_each_server_flag_on_the_troubleshooting_page() {
 #[test]
 fn a_test_follows_each_server_flag_in_the_messages_that_both_commands_share() {
     let help = run(raftmap().args(["serve", "--help"])).text();
-    let recommended = recommended_by(&["raft", "log", "state", "replica", "raftmap", "etcd"], &help);
+    let recommended = recommended_by(&["raft", "log", "state", "replica", "node", "etcd"], &help);
     assert!(recommended.contains("accept-loss"));
     assert_eq!(&recommended - &followed(), BTreeSet::new(), "add tests to followed.rs");
 }
