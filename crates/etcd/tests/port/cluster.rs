@@ -5,8 +5,7 @@ use std::sync::Arc;
 use raftmap_etcd::EtcdPort;
 use raftmap_node::front::{Admission, ClientPortConfig, Security};
 use raftmap_node::users::{Token, Users};
-use raftmap_node::{Backend, Node, NodeConfig, ReadAndWrite};
-use raftmap_state::LEVEL;
+use raftmap_node::{Node, NodeConfig, ReadAndWrite};
 use tempfile::TempDir;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
@@ -41,7 +40,7 @@ impl Cluster {
     async fn start(count: usize, change: impl Fn(&mut NodeConfig), config: ClientPortConfig) -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let mut nodes = start_nodes(folder.path(), count, change).await;
-        let is_ready = |node: &Node| *node.readiness().borrow() && node.feature_level() == LEVEL;
+        let is_ready = |node: &Node| *node.readiness().borrow();
         until("all nodes to be ready", async || nodes.iter().all(is_ready).then_some(())).await;
         nodes.sort_by_cached_key(|node| *node.leader().borrow() != Some(node.identity().node()));
         let (mut ports, mut clients) = (Vec::new(), Vec::new());

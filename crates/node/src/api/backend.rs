@@ -149,9 +149,6 @@ pub trait Backend: Send + Sync + 'static {
     /// none.
     fn members_index(&self) -> u64;
 
-    /// The cluster's feature level, as far as this server has applied it: [`raftmap_state::LEVEL`].
-    fn feature_level(&self) -> u8;
-
     /// The cluster's random identity, if this server has applied it.
     fn cluster_identity(&self) -> Option<u128>;
 

@@ -10,8 +10,8 @@ use raftmap_replica::{Failure as ReplicaFailure, Reason, Request, RequestKind, U
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::versioned::{self, Import};
 use raftmap_state::{
-    Answer, GetAnswer, LEVEL_FIRST, MapName, ReadError, SessionId, SessionOpened, StateError, TurnId,
-    TxnAnswer, Watcher, Write,
+    Answer, GetAnswer, MapName, ReadError, SessionId, SessionOpened, StateError, TurnId, TxnAnswer, Watcher,
+    Write,
 };
 use tokio::sync::{oneshot, watch};
 
@@ -211,14 +211,6 @@ impl Backend for Node {
 
     fn members_index(&self) -> u64 {
         self.shared.addresses.index()
-    }
-
-    fn feature_level(&self) -> u8 {
-        // If the engine has failed, the next read reports it.
-        self.state()
-            .ok()
-            .and_then(|state| state.reader.applied().ok())
-            .map_or(LEVEL_FIRST, |applied| applied.level)
     }
 
     fn cluster_identity(&self) -> Option<u128> {

@@ -189,13 +189,13 @@ impl Drop for Interest {
 pub(super) mod tests {
     use raftmap_client::Client;
     use raftmap_raft::{GroupId, NodeId};
-    use raftmap_state::{LEVEL, StateMachine, Watch};
+    use raftmap_state::{StateMachine, Watch};
     use raftmap_state_disk::{DiskEngine, DiskOptions};
     use tempfile::TempDir;
 
     use super::*;
     use crate::NodeConfig;
-    use crate::api::{Backend, ReadAndWrite, WatchInput};
+    use crate::api::{ReadAndWrite, WatchInput};
     use crate::free_ports::free_loopback_addresses;
     use crate::node::{Node, ServerAddresses, init};
     use crate::runtime::StateHandle;
@@ -215,7 +215,6 @@ pub(super) mod tests {
         let node = Node::start(NodeConfig::new(data, address, None)).await.unwrap();
         let client = node.client();
         client.put("key", "1").timeout(LONG).await.unwrap();
-        until(|| node.feature_level() == LEVEL).await;
         until(|| !node.state().unwrap().reader.members().unwrap().is_empty()).await;
         (folder, node, client)
     }

@@ -8,9 +8,9 @@ use futures::TryStreamExt;
 use raftmap_client::{Client, Code, Error, Expected, Operation, Swap};
 use raftmap_node::api::{Call, Code as ServerCode, WatchInput};
 use raftmap_node::node::NodeId;
-use raftmap_node::{Backend, Node, ReadAndWrite};
+use raftmap_node::{Node, ReadAndWrite};
 use raftmap_raft::LogIndex;
-use raftmap_state::{self as state, Claim, LEVEL, MapName, PackedTxn, Scope, Watch, WatchFrom};
+use raftmap_state::{self as state, Claim, MapName, PackedTxn, Scope, Watch, WatchFrom};
 use tempfile::TempDir;
 use tokio::time::timeout;
 
@@ -61,7 +61,7 @@ async fn value(client: &Client, key: &'static str) -> Option<Vec<u8>> {
 async fn a_write_that_waits_for_a_turn_holds_back_no_others() {
     let cluster = Cluster::start(1).await;
     let (node, mut scope) = (&cluster.nodes[0], Scope::default());
-    until("turns", async || (node.feature_level() == LEVEL).then_some(())).await;
+    until("readiness", async || node.readiness().borrow().then_some(())).await;
     scope.add_keys(&MapName::default(), &["held".into()]);
     let (turn, _) = node.take_turn(Claim::exclusive(scope), [].into(), LONG).await.unwrap();
     let delete = async |key: &'static str, time| {

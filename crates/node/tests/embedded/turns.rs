@@ -8,8 +8,7 @@ use std::time::{Duration, Instant};
 
 use raftmap_client::typed::Transaction;
 use raftmap_client::{Client, Map, MapError};
-use raftmap_node::{Backend, Node};
-use raftmap_state::LEVEL;
+use raftmap_node::{Node, ReadAndWrite};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -29,7 +28,7 @@ pub(crate) async fn node() -> (TempDir, Node, String) {
     let (folder, (members, endpoints)) =
         (tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap(), members(1));
     let node = Node::open(folder.path().join("data"), 1, members).insecure().await.unwrap();
-    until("the latest level", async || (node.feature_level() == LEVEL).then_some(())).await;
+    until("readiness", async || node.readiness().borrow().then_some(())).await;
     (folder, node, endpoints[0].to_string())
 }
 

@@ -34,7 +34,7 @@ use raftmap_raft::{Entry, GroupId, LogIndex, NodeId, Payload, Term};
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::versioned::Import;
 use raftmap_state::{
-    Answer, Body, Command, GetAnswer, KeyCount, LEVEL, MapName, MemoryEngine, NewSession, ReadError, Reader,
+    Answer, Body, Command, GetAnswer, KeyCount, MapName, MemoryEngine, NewSession, ReadError, Reader,
     ScanCursor, SessionId, SessionLimits, SessionOpened, StateMachine, TurnId, TxnAnswer, WatchPage, Watcher,
     Write,
 };
@@ -251,10 +251,6 @@ impl Backend for Node {
 
     fn members_index(&self) -> u64 {
         self.members_index.load(Ordering::Relaxed)
-    }
-
-    fn feature_level(&self) -> u8 {
-        LEVEL
     }
 
     fn submit_waiting(
