@@ -53,7 +53,7 @@ async fn metrics_health_and_readiness_are_served() {
         }
     });
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let observation = Observation::open_with(listener, handle, probes(readiness)).unwrap();
+    let observation = Observation::open(listener, handle, probes(readiness)).unwrap();
 
     assert!(ask(&observation, "GET /healthz").await.starts_with("HTTP/1.1 200"));
     let not_ready = ask(&observation, "GET /readyz").await;
@@ -74,7 +74,7 @@ async fn metrics_health_and_readiness_are_served() {
 
 async fn open_with(readiness: Readiness) -> Observation {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    Observation::open_with(listener, PrometheusBuilder::new().build_recorder().handle(), probes(readiness))
+    Observation::open(listener, PrometheusBuilder::new().build_recorder().handle(), probes(readiness))
         .unwrap()
 }
 
@@ -106,8 +106,7 @@ async fn liveness_checks_beyond_the_limit_of_connections_are_served_without_the_
 async fn the_port_closes_on_drop() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let handle = PrometheusBuilder::new().build_recorder().handle();
-    let observation =
-        Observation::open_with(listener, handle, Arc::new(|_| async { Ok(()) }.boxed())).unwrap();
+    let observation = Observation::open(listener, handle, Arc::new(|_| async { Ok(()) }.boxed())).unwrap();
     let address = observation.address();
     drop(observation);
     timeout(TEST_TIMEOUT, async {

@@ -140,7 +140,7 @@ impl RedisPort {
     ///
     /// # Errors
     /// If the address of the listener cannot be determined, or a limit is out of its range.
-    pub fn open_with(
+    pub fn open(
         listener: TcpListener,
         acceptor: ConnectionAcceptor,
         node: &Node,

@@ -61,7 +61,7 @@ impl Observation {
     ///
     /// # Errors
     /// Fails if the listener's address cannot be determined.
-    pub fn open_with(listener: TcpListener, metrics: PrometheusHandle, probes: Probes) -> io::Result<Self> {
+    pub fn open(listener: TcpListener, metrics: PrometheusHandle, probes: Probes) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let stop = CancellationToken::new();
         tokio::spawn(stop.clone().run_until_cancelled_owned(upkeep(metrics.clone())));

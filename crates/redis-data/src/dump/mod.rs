@@ -48,6 +48,6 @@ pub use self::{
     writer::Written,
 };
 pub use crate::collection::saved_hash::SavedHash;
-pub use crate::collection::{Pending as PendingValue, StreamId, parse_stream_id};
+pub use crate::collection::{Pending, StreamId, parse_stream_id};
 pub use crate::notification::Flags;
 pub use crate::timers::{is_timer_of_key, timer_of};

@@ -82,12 +82,8 @@ fn normalize(value: &mut Value) {
 fn expected_stream(release: u32) -> Value {
     let last_id = id(u64::MAX, 1);
     let consumer = |name, active_ms| ConsumerValue { name: text(name), seen_ms: NOW_MS, active_ms };
-    let pending = |id, name, delivered_ms, deliveries| PendingValue {
-        id,
-        consumer: text(name),
-        delivered_ms,
-        deliveries,
-    };
+    let pending =
+        |id, name, delivered_ms, deliveries| Pending { id, consumer: text(name), delivered_ms, deliveries };
     let group = |name, last_id, read| GroupValue { name: text(name), last_id, read, ..GroupValue::default() };
     let busy = GroupValue {
         consumers: vec![

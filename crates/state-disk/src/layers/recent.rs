@@ -38,7 +38,7 @@ const SORTED_ROW_BYTES: usize = 96;
 #[derive(Debug, Default)]
 pub(crate) struct Recent {
     state: Mutex<State>,
-    /// See [`raftmap_state::engine::DiskEngine::dead_rows_walked`].
+    /// See [`crate::DiskEngine::dead_rows_walked`].
     dead_rows_walked: AtomicU64,
 }
 
@@ -195,7 +195,7 @@ impl Recent {
         (state.newest, state.committed) = (layer, since);
     }
 
-    /// See [`raftmap_state::engine::DiskEngine::large_batch_bytes`].
+    /// See [`crate::DiskEngine::large_batch_bytes`].
     pub(crate) fn large_batch_bytes(&self) -> usize {
         self.state().large.iter().filter(|(layer, _)| layer.strong_count() > 0).map(|(_, bytes)| bytes).sum()
     }
@@ -284,7 +284,7 @@ impl Recent {
         state.flushed.push((Arc::downgrade(&layer), Instant::now()));
     }
 
-    /// See [`raftmap_state::engine::DiskEngine::crowding_views`].
+    /// See [`crate::DiskEngine::crowding_views`].
     pub(crate) fn crowding_views(&self, bytes_max: usize) -> Option<Instant> {
         let (flushed, mut bytes) = (self.state().flushed.clone(), 0);
         flushed.into_iter().rev().find_map(|(layer, since)| {

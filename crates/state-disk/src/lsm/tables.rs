@@ -68,7 +68,7 @@ pub(crate) struct Tables {
     sets: TableSets,
     /// After `sets`, so that its thread finds nothing to load when both are dropped.
     cache: TableCache,
-    /// See [`raftmap_state::engine::DiskEngine::index_bytes`].
+    /// See [`crate::DiskEngine::index_bytes`].
     index_bytes: AtomicUsize,
     index_bytes_max: AtomicUsize,
     /// The directory of the tree.
@@ -229,7 +229,7 @@ impl Tables {
         *locked(&self.space) = Some(space);
     }
 
-    /// See [`raftmap_state::engine::DiskEngine::upkeep_bytes`].
+    /// See [`crate::DiskEngine::upkeep_bytes`].
     pub(crate) fn upkeep_bytes(&self) -> u64 {
         let free_before_bytes = self.free_before_bytes.load(Ordering::Relaxed);
         // A running merge needs no more space for what it has already written. If measuring fails, the caller will get

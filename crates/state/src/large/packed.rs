@@ -212,7 +212,7 @@ impl PackedTxn {
             || self.lists().iter().map(|list| list.items).sum::<usize>() > INLINE_ITEMS_MAX
     }
 
-    /// The same as an ordinary transaction, for clusters below [`crate::LEVEL_OF_LARGE_WRITES`].
+    /// The same as an ordinary transaction, which tests can inspect.
     pub fn unpack(&self) -> Txn {
         assert!(self.predecessors.is_empty(), "an ordinary transaction has no predecessors");
         assert!(self.unwritten.is_none() && self.turn.is_none(), "an ordinary transaction needs no leader");

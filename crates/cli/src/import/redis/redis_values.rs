@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use bytes::Bytes;
 use raftmap_redis::dump::{
-    ConsumerValue, GroupValue, PendingValue, StreamId, StreamValue, Value, parse_stream_id,
+    ConsumerValue, GroupValue, Pending, StreamId, StreamValue, Value, parse_stream_id,
 };
 use redis::{Cmd, FromRedisValue, ParsingError, from_redis_value};
 
@@ -97,7 +97,7 @@ fn stream(fields: &mut Fields) -> Parsed<StreamValue> {
 fn group(fields: &mut Fields) -> Parsed<GroupValue> {
     let pending = |reply| {
         let (text, consumer, delivered_ms, deliveries): (Vec<u8>, Vec<u8>, _, _) = from_redis_value(reply)?;
-        Ok(PendingValue { id: id(&text)?, consumer: consumer.into(), delivered_ms, deliveries })
+        Ok(Pending { id: id(&text)?, consumer: consumer.into(), delivered_ms, deliveries })
     };
     let consumer = |reply| {
         let mut fields = Fields::of(reply)?;

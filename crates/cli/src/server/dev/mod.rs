@@ -165,8 +165,7 @@ impl Dev {
         };
         let redis_config = self.redis_limits.port_config(&config).map_err(cannot_start)?;
         let acceptor = ConnectionAcceptor::new(Security::Plaintext, Admission::Everyone, &redis_config);
-        let redis =
-            RedisPort::open_with(redis_listener, acceptor, &node, redis_options).map_err(cannot_start)?;
+        let redis = RedisPort::open(redis_listener, acceptor, &node, redis_options).map_err(cannot_start)?;
         let etcd =
             EtcdPort::open(etcd_listener, Security::Plaintext, Admission::Everyone, config.clone(), &node);
         let etcd = etcd.map_err(cannot_start)?;

@@ -170,7 +170,7 @@ impl Serve {
                 admission,
                 &self.redis_limits.port_config(&protocol_config)?,
             );
-            RedisPort::open_with(listener, acceptor, node, options)
+            RedisPort::open(listener, acceptor, node, options)
         };
         let redis = listeners.redis.map(|listener| open_redis(listener, self.redis_limits.options()));
         let redis = redis.transpose()?;
@@ -188,7 +188,7 @@ impl Serve {
             ClientPortConfig { host_names: self.startup().client_addresses(node.identity()), ..config };
         let client = ClientPort::open_api(listeners.client, security, admission, config, node.own_api())?;
         let observation = match listeners.metrics {
-            Some(listener) => Some(Observation::open_with(listener, listeners.recorder, probes(node))?),
+            Some(listener) => Some(Observation::open(listener, listeners.recorder, probes(node))?),
             None => {
                 tokio::spawn(upkeep(listeners.recorder));
                 None

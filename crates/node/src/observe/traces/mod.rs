@@ -111,7 +111,7 @@ impl Tracer {
     }
 
     /// Whether tracing is enabled.
-    pub fn is_on(&self) -> bool {
+    pub(crate) fn is_on(&self) -> bool {
         self.0.is_some()
     }
 
@@ -156,7 +156,7 @@ impl Followed {
 
 impl Span {
     /// A child span of `parent` that started at `began` and ends now.
-    pub fn within(parent: &TraceContext, name: &'static str, began: SystemTime) -> Self {
+    pub(crate) fn within(parent: &TraceContext, name: &'static str, began: SystemTime) -> Self {
         Self {
             context: TraceContext::new(parent.trace_id(), random_span_id()),
             parent: Some(parent.span_id()),
@@ -171,7 +171,7 @@ impl Span {
 
     /// Adds an attribute to the span.
     #[must_use]
-    pub fn with(mut self, name: &'static str, value: Attribute) -> Self {
+    pub(crate) fn with(mut self, name: &'static str, value: Attribute) -> Self {
         self.attributes.push((name, value));
         self
     }
