@@ -47,11 +47,14 @@ fn try_check(program: &Program, steps_max: u64) -> Result<Finding, Contradiction
         };
         Search::new(context, steps_max, chain_max).run()
     };
-    // The full search can get lost in long chains while a short one would do. Only the success of a short search proves
-    // anything.
-    for chain_max in 0..=SHORT_CHAIN_MAX {
-        if let Finding::Linearizable = search(false, steps_max / SHORT_STEPS_DIVISOR, chain_max).finding {
-            return Ok(Finding::Linearizable);
+    // The full search can get lost in long chains while a short one would do, perhaps with equivalent slots. Only the
+    // success of a short search proves anything.
+    for every_slot in [false, true] {
+        for chain_max in 0..=SHORT_CHAIN_MAX {
+            let short = search(every_slot, steps_max / SHORT_STEPS_DIVISOR, chain_max);
+            if let Finding::Linearizable = short.finding {
+                return Ok(Finding::Linearizable);
+            }
         }
     }
     let first = search(false, steps_max, u32::MAX);

@@ -1,6 +1,6 @@
 //! Histories that are wrong in subtle ways, each next to a similar one that is linearizable.
 
-use raftmap_lincheck::{Operation, Options, Request, Verdict, check};
+use raftmap_lincheck::{Condition, Expected, Operation, Options, Request, Step, Verdict, check};
 
 use crate::build::{
     bytes, delete, done_txn, exists, get, get_all, has_revision, has_value, put, put_all, record, scan,
@@ -124,6 +124,22 @@ fn an_unknown_write_that_must_leave_room_for_another() {
     assert_linearizable(&[&begin[..], &[end(5)]].concat());
     let taken = put(4, (12, 30), "n", "1", 3);
     assert_only_revisions_are_wrong(&[&begin[..], &[taken, end(5)]].concat());
+}
+
+/// Only this order explains the response: a delete of "k", the transaction, and a put of "k". So the transaction must not
+/// have the highest free revision, and the other writes offer many chains that lead nowhere.
+#[test]
+fn three_unknown_writes_that_depend_on_each_other() {
+    let is_absent = Condition { key: bytes("k"), expected: Expected::Exists(false) };
+    let mut history = vec![
+        put_all(1, (0, 10), &[("k", "1"), ("l", "1")], 1),
+        unknown(2, 12, txn(vec![is_absent], vec![Step::Delete(bytes("l"))], Vec::new())),
+        unknown_delete(3, 12, "k"),
+        unknown_delete(4, 12, "k"),
+        done_txn(1, (40, 50), txn(vec![exists("k")], vec![step_get("l")], Vec::new()), (true, &[None]), 60),
+    ];
+    history.extend((5..13).map(|client| unknown_put(client, 12, "k", &client.to_string())));
+    assert_linearizable(&history);
 }
 
 #[test]
