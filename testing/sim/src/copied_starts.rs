@@ -18,7 +18,8 @@ impl World {
     pub(crate) fn put_back(&mut self, Image { member, disk, engines, members }: Image) {
         let id = member.node_id;
         // A copy that knows no current member needs an operator.
-        let has_same_members = self.membership().is_none_or(|now| now.all() == members);
+        let has_same_members =
+            self.membership().as_ref().unwrap_or(self.oracle.latest_membership()).all() == members;
         let is_other_server = self.servers[&id].retired || self.faults.contains_key("lost disks");
         if is_other_server || !has_same_members || self.budget.any_state_was_wrong() {
             return;

@@ -143,6 +143,11 @@ impl Oracle {
         self.memberships.values().any(|membership| membership.all().contains(&id))
     }
 
+    /// The membership with the highest index in any log.
+    pub(crate) fn latest_membership(&self) -> &Membership {
+        self.memberships.values().next_back().expect("the initial membership stays")
+    }
+
     /// Whether the servers for which `holds` is true were a majority when the entry at `index` was committed. The
     /// membership at that time is the one at the entry's append, or a later one. `in_log` selects the memberships that
     /// are in the relevant log.
