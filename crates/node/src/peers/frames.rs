@@ -126,8 +126,8 @@ impl DirectConnection {
     }
 
     /// Waits until the other side has read everything and closed the connection, at most for `within`.
-    pub(super) async fn finish(mut self, within: Duration) {
-        let _ = timeout(within, copy(&mut self, &mut sink())).await;
+    pub(super) async fn finish(self, within: Duration) {
+        let _ = timeout(within, copy(&mut Drain(self), &mut sink())).await;
     }
 
     pub(super) fn arrivals(&self) -> Arc<Arrivals> {
@@ -152,13 +152,15 @@ impl DirectConnection {
 }
 
 /// Reads the remaining data of a connection that is about to close.
-impl AsyncRead for DirectConnection {
+struct Drain(DirectConnection);
+
+impl AsyncRead for Drain {
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.wire().tls).poll_read(context, buffer)
+        Pin::new(&mut self.0.wire().tls).poll_read(context, buffer)
     }
 }
 
