@@ -14,7 +14,7 @@ from tempfile import mkdtemp
 
 from .clock import PATIENCE_S
 
-_ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("RAFTMAP_")}
+ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("RAFTMAP_")}
 
 
 @dataclass(frozen=True)
@@ -33,7 +33,7 @@ class Cluster:
         self._program = program
         self._folder = Path(mkdtemp(dir=parent))
         self._processes: list[asyncio.subprocess.Process] = []
-        ports = _free_ports(5 * size)
+        ports = free_ports(5 * size)
         self.servers = [Server(*ports[5 * nth : 5 * nth + 5]) for nth in range(size)]
         self.tokens: dict[str, str] = {}
         self.logs: list[Path] = []
@@ -56,7 +56,7 @@ class Cluster:
                 process = await asyncio.create_subprocess_exec(
                     *(str(self._program), "serve", *files, *listen, *options),
                     cwd=self._folder,
-                    env=_ENVIRONMENT,
+                    env=ENVIRONMENT,
                     stdin=asyncio.subprocess.PIPE,
                     stdout=output,
                     stderr=output,
@@ -92,7 +92,7 @@ class Cluster:
     async def _command(self, *arguments: str) -> str:
         pipe, merged = asyncio.subprocess.PIPE, asyncio.subprocess.STDOUT
         process = await asyncio.create_subprocess_exec(
-            self._program, *arguments, cwd=self._folder, env=_ENVIRONMENT, stdout=pipe, stderr=merged
+            self._program, *arguments, cwd=self._folder, env=ENVIRONMENT, stdout=pipe, stderr=merged
         )
         output, _ = await process.communicate()
         if process.returncode:
@@ -100,7 +100,7 @@ class Cluster:
         return output.decode()
 
 
-def _free_ports(count: int) -> list[int]:
+def free_ports(count: int) -> list[int]:
     """Below the ports that the system gives to connections, and those of the other tests."""
     free: set[int] = set()
     while len(free) < count:

@@ -24,7 +24,7 @@ def as_bytes(word: str | bytes | int) -> bytes:
     return word if isinstance(word, bytes) else str(word).encode()
 
 
-def _encoded(command: Command) -> bytes:
+def encoded(command: Command) -> bytes:
     words = [as_bytes(word) for word in command]
     return b"*%d\r\n" % len(words) + b"".join(b"$%d\r\n%b\r\n" % (len(word), word) for word in words)
 
@@ -41,9 +41,9 @@ class RespWire(Wire[Sequence[Command]]):
     """A request is some commands that belong together."""
 
     def encode(self, requests: Sequence[Sequence[Command]]) -> list[bytes]:
-        *parts, last = [_encoded(command) for request in requests for command in request]
+        *parts, last = [encoded(command) for request in requests for command in request]
         first_half, second_half = halves(last)
-        return [*parts, first_half, second_half + _encoded([_END])]
+        return [*parts, first_half, second_half + encoded([_END])]
 
     async def replies(self) -> AsyncIterator[Reply]:
         while not (isinstance(content := await self.read(), Error) and _END in content.text):
@@ -51,7 +51,7 @@ class RespWire(Wire[Sequence[Command]]):
 
     async def commands(self, *commands: Command) -> list[Any]:
         """For commands with one reply each."""
-        self.send(*map(_encoded, commands))
+        self.send(*map(encoded, commands))
         return [await self.read() for _ in commands]
 
     async def read(self) -> Any:
