@@ -3,10 +3,8 @@
 import asyncio
 import re
 import subprocess
-import threading
 import time
-from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 
 from bystander.clock import PATIENCE_S
@@ -34,8 +32,9 @@ class Host:
         ports = {"redis": self.ports.redis, "etcd": self.ports.etcd, "metrics": self.ports.metrics}
         options = [f"--{name}-listen={HOME}:{port}" for name, port in ports.items()]
         options += [f"--{name}={value}" for name, value in settings.items()]
-        # A busy machine must not cause an election.
-        options += ["--election-timeout-ms=3000", "--insecure", "--stop-with-stdin", "--ready-file=ready"]
+        # A busy machine must cause neither an election nor a timeout.
+        options += ["--election-timeout-ms=3000", "--request-timeout-ms=60000"]
+        options += ["--insecure", "--stop-with-stdin", "--ready-file=ready"]
         ready = self._folder / "ready"
         ready.unlink(missing_ok=True)
         with (self._folder / "log").open("ab") as log:
@@ -48,7 +47,7 @@ class Host:
             return ready.exists() or bool(self.death())
 
         if not await becomes_true(has_started) or self.death():
-            raise RuntimeError("the server does not start")
+            raise RuntimeError(f"the server does not start: {self.death()}")
 
     async def shut_down(self) -> None:
         assert self._process
@@ -96,24 +95,15 @@ class Host:
 
     def anonymous_mib(self) -> float:
         """Unlike the pages of files, the kernel cannot take this memory back."""
-        found = re.search(r"RssAnon:\s*(\d+)", self._proc("status"))
+        return self._status_mib("RssAnon")
+
+    def peak_mib(self) -> float:
+        """Of the anonymous memory. The kernel records only the peak of all pages, which include the program."""
+        return self._status_mib("VmHWM") - self._status_mib("RssFile")
+
+    def _status_mib(self, name: str) -> float:
+        found = re.search(rf"{name}:\s*(\d+)", self._proc("status"))
         return int(found[1]) / 1024 if found else 0
-
-    @contextmanager
-    def memory_samples(self) -> Iterator[list[float]]:
-        """Of `anonymous_mib`, for which the kernel records no peak."""
-        samples, is_over = [self.anonymous_mib()], threading.Event()
-
-        def sample() -> None:
-            with suppress(OSError):
-                while not is_over.wait(0.005):
-                    samples.append(self.anonymous_mib())
-
-        threading.Thread(target=sample).start()
-        try:
-            yield samples
-        finally:
-            is_over.set()
 
     def _proc(self, name: str) -> str:
         assert self._process

@@ -1,6 +1,7 @@
 """Within the default limits, no client can get a server killed."""
 
 import asyncio
+import os
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack
 from functools import partial
@@ -40,45 +41,52 @@ async def _crowds(phases: list[list[Kind]], stage: Stage) -> None:
         held_max = 500 if crowd.kind is LOCKS and not stage.is_long else HELD_MAX
         return not crowd.refusal and crowd.held < held_max and sum(it.connections for it in crowds) < CONNECTIONS_MAX
 
-    with ExitStack() as stack, stage.host.memory_samples() as samples:
+    with ExitStack() as stack:
         for kinds in phases:
             crowds += (phase := [stack.enter_context(Crowd(stage, kind)) for kind in kinds])
             while any(map(can_grow, phase)):
                 for crowd in filter(can_grow, phase):
                     stage.note = "after " + ", ".join(str(it) for it in crowds if it.held or it is crowd)
                     await crowd.grow()
+                    await stage.operator.call("PING")
         await stage.let_bystander_work()
-        stage.note = f"{', '.join(map(str, crowds))}; peak {max(samples):.0f} MiB"
+        stage.note = f"{', '.join(map(str, crowds))}; peak {stage.host.peak_mib():.0f} MiB"
         stage.expect(crowds[0].held, f"the first client is refused: {crowds[0].refusal}")
 
 
 async def _largest(request: Request, count: int, stage: Stage) -> None:
-    """Begins at `count`, and goes down until the server accepts the request."""
-    with stage.host.memory_samples() as samples:
-        for step in range(16):
-            stage.note = f"{(parts := int(count / 2 ** (step / 2)))} parts"
-            if not await refusal_of(request(stage, parts)):
-                break
-        else:
-            stage.expect(False, f"even {stage.note} are refused")
-        await stage.let_bystander_work()
-    _expect_fifth_free(stage, samples)
+    """Begins just above `count`, and goes down until the server accepts the request."""
+    for share in 1.1, *(2 ** (-step / 2) for step in range(15)):
+        stage.note = f"{(parts := int(count * share))} parts"
+        if not await refusal_of(request(stage, parts)):
+            break
+        # A server that was killed has also closed the connection.
+        await stage.operator.call("PING")
+    else:
+        stage.expect(False, f"even {stage.note} are refused")
+    # The server still needs memory after its reply, to write the rows to its tables.
+    peak_mib = 0.0
+    while stage.host.peak_mib() > peak_mib + 1:
+        peak_mib = stage.host.peak_mib()
+        for _ in range(20 if stage.is_long else 1):
+            await stage.let_bystander_work()
+    _expect_fifth_free(stage)
 
 
 async def _empty_entries(port: str, method: str, field: str, stage: Stage) -> None:
     """Each takes two bytes in the request, and many more when it is decoded."""
-    with stage.host.memory_samples() as samples:
-        for count in 1_000_000, 2_000_000:
-            stage.note = f"{count} entries"
-            error = await refusal_of((await stage.grpc(port)).call(method, **{field: [{}] * count}))
-            stage.expect(error, f"{stage.note} are accepted")
-            stage.expect("::" not in error, f"the error names a setting that users cannot reach: {error}")
-    _expect_fifth_free(stage, samples)
+    for count in 1_000_000, 2_000_000:
+        stage.note = f"{count} entries"
+        error = await refusal_of((await stage.grpc(port)).call(method, **{field: [{}] * count}))
+        stage.expect(error, f"{stage.note} are accepted")
+        stage.expect("::" not in error, f"the error names a setting that users cannot reach: {error}")
+    _expect_fifth_free(stage)
 
 
-def _expect_fifth_free(stage: Stage, samples: list[float]) -> None:
-    stage.note = f"{stage.note}, peak {max(samples):.0f} of {stage.host.group.mib} MiB"
-    stage.expect(max(samples) <= 0.8 * stage.host.group.mib, f"less than a fifth is free: {stage.note}")
+def _expect_fifth_free(stage: Stage) -> None:
+    peak_mib, limit_mib = stage.host.peak_mib(), stage.host.group.mib
+    stage.note = f"{stage.note}, peak {peak_mib:.0f} of {limit_mib} MiB"
+    stage.expect(peak_mib <= 0.8 * limit_mib, f"less than a fifth is free: {stage.note}")
 
 
 def _redis(commands: Callable[[int], list[Command]]) -> Request:
@@ -96,14 +104,14 @@ def _redis(commands: Callable[[int], list[Command]]) -> Request:
     return send
 
 
-def _command(start: str, pattern: str, digits: int) -> Request:
-    """Repeats the pattern, in which a number with so many digits replaces `#`."""
+def _command(start: str, pattern: str, size: int) -> Request:
+    """Repeats the pattern, in which a random word of this size replaces `#`, and a number `N`."""
 
-    def commands(count: int) -> list[Command]:
-        words = pattern.split()
-        return [[*start.split(), *(b"%0*d" % (digits, n) if it == "#" else it for n in range(count) for it in words)]]
+    def word(symbol: str, nth: int) -> bytes:
+        return os.urandom(size // 2).hex().encode() if symbol == "#" else b"%d" % nth
 
-    return _redis(commands)
+    symbols = pattern.split()
+    return _redis(lambda count: [[*start.split(), *(word(it, nth) for nth in range(count) for it in symbols)]])
 
 
 def _script(statement: str) -> Request:
@@ -126,17 +134,19 @@ def _requests(mib: int) -> Iterator[tuple[str, str, Request, int]]:
         yield limit, "Txn", _rpc("own", "Map/Txn", "then", "put", size), count
         yield limit, "etcd's Txn", _rpc("etcd", "etcdserverpb.KV/Txn", "success", "request_put", size), count
     keys, written_mib = (250_000, 16) if mib < 768 else (1_000_000, 64)
-    for name, start, pattern, digits in [
-        ("ZADD", "ZADD z", "1 #", 36),
+    for name, start, pattern, size in [
+        ("ZADD", "ZADD ranking", "N #", 36),
         ("HSET", "HSET h", "# #", 32),
         ("SADD", "SADD s", "#", 64),
         ("RPUSH", "RPUSH l", "#", 64),
         ("MSET", "MSET", "# #", 32),
-        ("XADD", "XADD x *", "# #", 7),
+        ("XADD", "XADD x *", "# #", 8),
     ]:
-        yield "redis-write-keys-max", name, _command(start, pattern, digits), keys
+        yield "redis-write-keys-max", name, _command(start, pattern, size), keys
         if name != "XADD":
-            yield "redis-write-keys-max", f"{name} of short words", _command(start, pattern, 7), 2 * keys
+            # The elements of a collection are no keys, so only the memory limits their number.
+            count = keys * {"MSET": 1, "ZADD": 2}.get(name, 5)
+            yield "redis-write-keys-max", f"{name} of short words", _command(start, pattern, 8), count
         yield "redis-write-bytes-max", name, _command(start, pattern, MIB - 100), written_mib
     multi = _redis(lambda count: [["MULTI"], *([b"SET", b"%032d" % n, b"%032d" % n] for n in range(count)), ["EXEC"]])
     yield "redis-write-keys-max", "MULTI", multi, keys

@@ -127,18 +127,20 @@ async def _index(port: str, remedy: str, stage: Stage) -> None:
 
 
 async def _lowered_memory(stage: Stage) -> None:
-    """The script fits into the working memory of 2 GiB, but not into 512 MiB."""
+    """The replies fit into the working memory of 2 GiB together, but not into 512 MiB."""
+    keys = [f"value:{nth}" for nth in range(8)]
+    await stage.operator.call_all([["SETRANGE", key, 15_000_000, "x"] for key in keys])
     logged = len(stage.host.log())
     stage.host.group.set_limit(512)
 
     async def has_noticed() -> bool:
-        return "memory" in stage.host.log()[logged:]
+        return bool(re.search(r"memory.*\b512\b", stage.host.log()[logged:]))
 
     stage.expect(await becomes_true(has_noticed), "the server does not log its new memory limit")
-    script = "local s, t = ('x'):rep(1000000), {} for n = 1, 700 do t[n] = s .. n end return 1"
-    stage.note = "a script of 700 MB, after the limit was lowered from 2 GiB"
-    error = await refusal_of(stage.operator.call("EVAL", script, 0))
-    stage.expect("memory" in error, f"the error does not name memory: {error}")
+    stage.note = "8 replies of 120 MB, after the limit was lowered from 2 GiB"
+    readers = [await stage.redis() for _ in range(8)]
+    refusals = await asyncio.gather(*(refusal_of(reader.call("MGET", *keys)) for reader in readers))
+    stage.expect(not all(refusals), f"each reader is refused: {refusals[0]}")
 
 
 async def _metrics_flood(stage: Stage) -> None:
