@@ -49,7 +49,6 @@ const NEXT_BY_CODE = {
  * @property {string} server
  * @property {boolean} maybeApplied whether this attempt may have changed the map, or may still
  * @property {boolean} isTimeout
- * @property {boolean} isUnresolved whether the server's name could not be looked up, because no name server responds
  * @property {string} code
  * @property {string} field
  * @property {number} limit
@@ -71,7 +70,6 @@ class Failed extends Error {
       server: "",
       maybeApplied: false,
       isTimeout: false,
-      isUnresolved: false,
       code: "",
       field: "",
       limit: 0,

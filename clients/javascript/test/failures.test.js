@@ -162,36 +162,37 @@ test("given endpoints remain in use if the members' own addresses lead nowhere",
   await client.put("nowhere", "3");
 });
 
-/** A name server at this address, which says that each name is 127.0.0.1, or nothing. Only root can have one. */
-async function nameServer(context, at, isSilent, delayMs = 0) {
+/** A name server at this address, which says that `name` is 127.0.0.1, and ignores other queries. Only root can have one. */
+async function nameServer(context, at, name, delayMs = 0) {
   const server = createSocket("udp4");
   context.after(() => server.close());
   server.on("message", (query, { port, address }) => {
     const end = query.indexOf(0, 12) + 5; // of the question
+    if (query.toString("latin1", 13, end - 5).replace(/[^\w-]/g, ".") !== name) return;
     const isA = query.readUInt16BE(end - 4) === 1;
     const response = Buffer.concat([query.subarray(0, end), Buffer.from(isA ? "c00c000100010000000000047f000001" : "", "hex")]);
     response.writeUInt16BE(0x8180, 2);
     response.writeUInt16BE(isA ? 1 : 0, 6);
     response.writeUInt32BE(0, 8);
-    if (!isSilent) sleep(delayMs, undefined, { signal: context.signal }).then(() => server.send(response, port, address)).catch(() => {});
+    sleep(delayMs, undefined, { signal: context.signal }).then(() => server.send(response, port, address)).catch(() => {});
   });
   server.bind(53, at);
   await once(server, "listening");
 }
 
-test("a call and its process end in time while no name server responds, and one that does is enough", {
+test("names are looked up as the system does, and a call ends in time while no name server responds", {
   skip: process.getuid() !== 0 && "only root can have a name server",
 }, async (context) => {
   const settings = join(tmpdir(), `raftmap-js-resolv-${process.pid}`);
   context.after(() => rm(settings, { force: true }));
-  await nameServer(context, "127.0.0.81", true);
-  await nameServer(context, "127.0.0.82", false);
-  await nameServer(context, "127.0.0.84", false, 5200);
+  await nameServer(context, "127.0.0.81", "other.example");
+  await nameServer(context, "127.0.0.82", "db.example");
+  await nameServer(context, "127.0.0.83", "db.example.cluster.test");
+  await nameServer(context, "127.0.0.84", "db.example", 5200);
   const open = await Cluster.start(context, { size: 1, insecure: true });
   const port = open.addresses[0].split(":")[1];
-  const get = async (servers, timeoutMs) => {
-    // The system waits for minutes with these options.
-    await writeFile(settings, `${servers.map((server) => `nameserver ${server}\n`).join("")}options timeout:30 attempts:5\n`);
+  const get = async (servers, timeoutMs, options) => {
+    await writeFile(settings, `${servers.map((server) => `nameserver ${server}\n`).join("")}${options}\n`);
     const script = `
       import { Client } from "raftmap";
       const client = new Client("db.example:${port}", { timeoutMs: ${timeoutMs}, discover: false });
@@ -199,7 +200,8 @@ test("a call and its process end in time while no name server responds, and one 
     const command = ['mount --bind "$0" /etc/resolv.conf && exec "$@"', settings, process.execPath, "--input-type=module", "--eval", script];
     return (await promisify(execFile)("unshare", ["--mount", "--propagation", "private", "sh", "-c", ...command], { timeout: 60_000 })).stdout.trim();
   };
-  assert.match(await get(["127.0.0.81"], 5000), /no name server responds; gave up after 5000 ms/);
-  assert.equal(await get(["127.0.0.81", "127.0.0.82"], 30_000), "undefined");
-  assert.equal(await get(["127.0.0.84"], 30_000), "undefined");
+  assert.match(await get(["127.0.0.81"], 4000, "options timeout:8 attempts:1"), /no name server responds; gave up after 4000 ms/);
+  assert.equal(await get(["127.0.0.81", "127.0.0.82"], 30_000, "options timeout:1"), "undefined");
+  assert.equal(await get(["127.0.0.83"], 30_000, "search cluster.test\noptions ndots:5"), "undefined");
+  assert.equal(await get(["127.0.0.84"], 30_000, "options timeout:30"), "undefined");
 });

@@ -13,10 +13,6 @@ export type FailedFacts = {
      */
     maybeApplied: boolean;
     isTimeout: boolean;
-    /**
-     * whether the server's name could not be looked up, because no name server responds
-     */
-    isUnresolved: boolean;
     code: string;
     field: string;
     limit: number;
@@ -29,7 +25,6 @@ export type FailedFacts = {
  * @property {string} server
  * @property {boolean} maybeApplied whether this attempt may have changed the map, or may still
  * @property {boolean} isTimeout
- * @property {boolean} isUnresolved whether the server's name could not be looked up, because no name server responds
  * @property {string} code
  * @property {string} field
  * @property {number} limit

@@ -11,7 +11,7 @@ const { parseJson } = require("../json.cjs");
 const { Limit } = require("../waiting.cjs");
 const { hostAndPort, normalize } = require("./endpoints.cjs");
 const { ABSENT, HEADER } = require("./home.cjs");
-const { isSilence } = require("./lookup.cjs");
+const { isLookingUp, lookup } = require("./lookup.cjs");
 const { Pipelines } = require("./pipeline.cjs");
 const { envelope, failureIn, failureOf } = require("./protocol.cjs");
 const { Responses } = require("./responses.cjs");
@@ -33,8 +33,6 @@ const { NGHTTP2_CANCEL } = http2.constants;
 
 const STREAM_HEADERS = { "content-type": "application/connect+json" };
 
-const NO_NAME_SERVER = "no name server responds";
-
 /** Why there is no connection, by the code of the error: the first that matches. Other errors may be gone a moment later. */
 const REFUSALS = /** @type {[RegExp, string][]} */ ([
   [/ALERT_CERTIFICATE_REQUIRED$/, "the server requires a client certificate"],
@@ -53,7 +51,6 @@ class Connection {
   #security;
   #onLost;
   #headers;
-  #lookups;
   #pipelines = new Pipelines(() => this.#request("Map/Pipeline", STREAM_HEADERS));
   /** @type {unknown} */
   #error;
@@ -76,18 +73,16 @@ class Connection {
    * @param {string} server
    * @param {import("./credentials.cjs").Secrets | undefined} credentials
    * @param {import("./home.cjs").Home} home the only cluster for which it carries requests
-   * @param {import("./lookup.cjs").Lookups} lookups
    * @param {() => void} onLost called when no further request can be sent
    */
-  constructor(server, credentials, home, lookups, onLost) {
+  constructor(server, credentials, home, onLost) {
     this.home = home;
     this.server = server;
     this.#credentials = credentials;
-    this.#lookups = lookups;
     this.#onLost = onLost;
     const security = this.#security = credentials?.current();
     this.#headers = security?.token ? { authorization: `Bearer ${security.token}`, [http2.sensitiveHeaders]: ["authorization"] } : {};
-    const place = { ...hostAndPort(server), lookup: lookups.find };
+    const place = { ...hostAndPort(server), lookup };
     const { host } = place;
     const secured = {
       secureContext: security?.context,
@@ -217,7 +212,7 @@ class Connection {
 
   #apartFromCalls() {
     if (this.#apart) return this.#apart;
-    const apart = new Connection(this.server, this.#credentials, this.home, this.#lookups, () => {
+    const apart = new Connection(this.server, this.#credentials, this.home, () => {
       if (this.#apart === apart) this.#apart = undefined;
     });
     apart.#waitingThereMax = WAITING_MAX_APART;
@@ -293,7 +288,6 @@ class Connection {
   /** Why the connection does not work. @param {unknown} error */
   #lost(error) {
     const cause = /** @type {any} */ (this.#error ?? error);
-    if (isSilence(cause) || cause?.message === NO_NAME_SERVER) return new Failed(NO_NAME_SERVER, { isUnresolved: true, cause });
     const code = `${cause?.code ?? ""}`;
     const [, refusal] = REFUSALS.find(([pattern]) => pattern.test(code)) ?? [];
     if (this.#hasAnswered || (!refusal && (this.#security || this.#socket.bytesRead === 0))) {
@@ -356,7 +350,7 @@ class Connection {
 
   /** Ends the connection and the requests on it. @param {Error} [error] */
   close(error) {
-    if (this.#lookups.isWaitingFor(hostAndPort(this.server).host)) error = new Error(NO_NAME_SERVER);
+    if (isLookingUp(hostAndPort(this.server).host)) error = new Error("no name server responds");
     this.#error ??= error;
     this.#session.destroy(error);
     this.#apart?.close();

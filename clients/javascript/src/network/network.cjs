@@ -9,7 +9,6 @@ const { Failed } = require("../attempts.cjs");
 const { Notifier } = require("../waiting.cjs");
 const { Connection } = require("./connection.cjs");
 const { HEADER, Home } = require("./home.cjs");
-const { Lookups } = require("./lookup.cjs");
 const { Servers, refuseOldServer } = require("./servers.cjs");
 
 const CONNECT_TIMEOUT_MS = 2000;
@@ -28,9 +27,6 @@ class Network {
   /** The connections that can be used, by server. @type {Map<string, Connection>} */
   #connections = new Map();
   #changes = new Notifier();
-  /** How many calls wait for a connection. */
-  #waiting = 0;
-  #lookups = new Lookups(() => this.#waiting > 0);
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
   /** How many calls, scans and watches there are. */
@@ -58,7 +54,6 @@ class Network {
     this.#isClosed = true;
     clearTimeout(this.#timer);
     for (const connection of this.#all) connection.close();
-    this.#lookups.cancel();
   }
 
   /** A call begins. Until `leave`, the connections stay open. */
@@ -85,25 +80,6 @@ class Network {
    * @param {import("../waiting.cjs").Limit} limit
    */
   async pick(isAnyRight, limit) {
-    const open = this.pickOpen(isAnyRight);
-    if (open) return open;
-    this.#waiting += 1;
-    try {
-      return await this.#waitForOpen(isAnyRight, limit);
-    } finally {
-      this.#waiting -= 1;
-      if (this.#waiting === 0) this.#lookups.cancelSlow();
-    }
-  }
-
-  /** The same without waiting: nothing if there is no connection. @param {boolean} isAnyRight */
-  pickOpen(isAnyRight) {
-    const server = this.#servers.pick({ isAnyRight, now: performance.now() });
-    return server && this.#connections.get(server);
-  }
-
-  /** @param {boolean} isAnyRight @param {import("../waiting.cjs").Limit} limit */
-  async #waitForOpen(isAnyRight, limit) {
     const since = performance.now();
     for (;;) {
       const open = this.pickOpen(isAnyRight);
@@ -120,6 +96,12 @@ class Network {
     }
   }
 
+  /** The same without waiting: nothing if there is no connection. @param {boolean} isAnyRight */
+  pickOpen(isAnyRight) {
+    const server = this.#servers.pick({ isAnyRight, now: performance.now() });
+    return server && this.#connections.get(server);
+  }
+
   /** Learns from a request that failed. @param {Connection} connection @param {unknown} error */
   learn(connection, error) {
     if (!(error instanceof Failed) || error.facts.next !== "elsewhere") return;
@@ -131,11 +113,10 @@ class Network {
   #tend() {
     if (this.#isClosed || this.#isIdle) return;
     const now = performance.now();
-    const isAwaited = this.#waiting > 0;
-    for (const server of this.#servers.toConnect(now, isAwaited)) void this.#connect(server);
+    for (const server of this.#servers.toConnect(now)) void this.#connect(server);
     for (const server of this.#servers.toRefresh(now)) void this.#refresh(server);
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => this.#tend(), this.#servers.restMs(now, isAwaited)).unref();
+    this.#timer = setTimeout(() => this.#tend(), this.#servers.restMs(now)).unref();
   }
 
   /** @param {string} server */
@@ -159,7 +140,7 @@ class Network {
 
   /** @param {string} server */
   #open(server) {
-    const connection = new Connection(server, this.#credentials, this.home, this.#lookups, () => this.#lose(connection));
+    const connection = new Connection(server, this.#credentials, this.home, () => this.#lose(connection));
     this.#all.add(connection);
     return connection;
   }

@@ -173,21 +173,14 @@ class Servers {
     return failedAt + Math.max(pause, failed?.facts.retryAfterMs ?? 0);
   }
 
-  /**
-   * The addresses to connect to at some time. To look up a name keeps the process running: while no name server responds, that is only done
-   * if a call waits for it.
-   * @param {boolean} isAwaited
-   */
-  #closed(isAwaited) {
-    return [...this.#wanted].filter((address) => {
-      const { state, failed } = this.#link(address);
-      return state === "closed" && (isAwaited || !failed?.facts.isUnresolved);
-    });
+  /** The addresses to connect to at some time. */
+  get #closed() {
+    return [...this.#wanted].filter((address) => this.#link(address).state === "closed");
   }
 
-  /** The addresses to connect to now. @param {number} now @param {boolean} isAwaited whether a call waits for that */
-  toConnect(now, isAwaited) {
-    return this.#closed(isAwaited).filter((address) => this.#reconnectAt(this.#link(address)) <= now);
+  /** The addresses to connect to now. @param {number} now */
+  toConnect(now) {
+    return this.#closed.filter((address) => this.#reconnectAt(this.#link(address)) <= now);
   }
 
   /** The connected servers, if it is time to ask them for the members again. @param {number} now */
@@ -198,9 +191,9 @@ class Servers {
     return [...this.#links.keys()].filter((address) => this.#isOpen(address));
   }
 
-  /** How long there is nothing to connect to and nothing to refresh. @param {number} now @param {boolean} isAwaited */
-  restMs(now, isAwaited) {
-    const reconnects = this.#closed(isAwaited).map((address) => this.#reconnectAt(this.#link(address)));
+  /** How long there is nothing to connect to and nothing to refresh. @param {number} now */
+  restMs(now) {
+    const reconnects = this.#closed.map((address) => this.#reconnectAt(this.#link(address)));
     return Math.max(0, Math.min(this.#refreshedAt + this.#refreshMs, ...reconnects) - now);
   }
 

@@ -36,7 +36,7 @@ test("a leader that is not connected is not waited for", () => {
 test("newer members and the leader of the latest term count", () => {
   const servers = connected(["a:1"], members(5, 20, ["b:1*", "c:1"]), ["a:1", "b:1", "c:1"]);
   servers.adopt(members(4, 10, ["a:1*", "old:1"]));
-  assert.deepEqual([servers.pick(leader), servers.toConnect(0, true)], ["b:1", []], "older information");
+  assert.deepEqual([servers.pick(leader), servers.toConnect(0)], ["b:1", []], "older information");
   servers.adopt(members(5, 20, ["b:1", "c:1"]));
   assert.equal(servers.pick(leader), "b:1", "from before the election of this term");
   servers.adopt(members(6, 20, ["b:1", "c:1*"]));
@@ -45,24 +45,24 @@ test("newer members and the leader of the latest term count", () => {
 
 test("given addresses remain in use until a member's own address is connected", () => {
   const servers = connected(["a:1"], members(1, 1, ["10.0.0.1:1*", ""]), ["a:1"]);
-  assert.deepEqual(servers.toConnect(0, true), ["10.0.0.1:1"]);
+  assert.deepEqual(servers.toConnect(0), ["10.0.0.1:1"]);
   servers.disconnected("a:1");
-  assert.deepEqual(servers.toConnect(0, true), ["10.0.0.1:1", "a:1"]);
+  assert.deepEqual(servers.toConnect(0), ["10.0.0.1:1", "a:1"]);
   servers.connected("10.0.0.1:1");
-  assert.deepEqual(servers.toConnect(0, true), []);
+  assert.deepEqual(servers.toConnect(0), []);
 });
 
 test("a server that does not know an address does not remove it", () => {
   const servers = connected(["a:1"], members(1, 1, ["a:1", "b:1"]), []);
   servers.adopt(members(1, 1, ["a:1", ""]));
-  assert.deepEqual(servers.toConnect(0, true), ["a:1", "b:1"]);
+  assert.deepEqual(servers.toConnect(0), ["a:1", "b:1"]);
   servers.adopt(members(1, 2, ["a:1"]));
-  assert.deepEqual(servers.toConnect(0, true), ["a:1"]);
+  assert.deepEqual(servers.toConnect(0), ["a:1"]);
 });
 
 test("without discovery, only the given servers are used", () => {
   const servers = connected(["a:1", "b:1"], members(1, 1, ["c:1", "b:1*"]), ["a:1", "b:1"], { discover: false });
-  assert.deepEqual([servers.pick(leader), servers.toConnect(0, true)], ["b:1", []]);
+  assert.deepEqual([servers.pick(leader), servers.toConnect(0)], ["b:1", []]);
 });
 
 test("a server that failed is asked last for a while", () => {
@@ -78,14 +78,14 @@ test("a server that failed is asked last for a while", () => {
 test("pauses before connecting grow, and are short while no server is connected", () => {
   const servers = connected(["a:1", "b:1"], undefined, ["b:1"]);
   for (let failures = 0; failures < 10; failures += 1) servers.notConnected("a:1", down, 0);
-  assert.deepEqual([servers.toConnect(4999, true), servers.toConnect(5000, true)], [[], ["a:1"]]);
+  assert.deepEqual([servers.toConnect(4999), servers.toConnect(5000)], [[], ["a:1"]]);
   servers.disconnected("b:1");
-  assert.deepEqual([servers.toConnect(999, true), servers.toConnect(1000, true)], [["b:1"], ["a:1", "b:1"]]);
+  assert.deepEqual([servers.toConnect(999), servers.toConnect(1000)], [["b:1"], ["a:1", "b:1"]]);
   servers.connecting("b:1");
   servers.toRefresh(900);
-  assert.equal(servers.restMs(900, true), 100);
+  assert.equal(servers.restMs(900), 100);
   servers.notConnected("b:1", new Failed("full", { retryAfterMs: 3000 }), 0);
-  assert.deepEqual(servers.toConnect(2999, true), ["a:1"]);
+  assert.deepEqual(servers.toConnect(2999), ["a:1"]);
 });
 
 test("the members are asked for often after a failure, and rarely once the leader is connected", () => {
