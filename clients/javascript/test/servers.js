@@ -98,21 +98,21 @@ export class Cluster {
   /**
    * Starts `size` servers, which have elected a leader by then.
    *
-   * `members` are the client addresses that they tell, if those are others than where they listen; `flags(folder)` are more flags
-   * of `raftmap serve`.
+   * `host` is where they listen for clients. `members` are the client addresses that they tell, if those are others than where they listen;
+   * `flags(folder)` are more flags of `raftmap serve`.
    * @param {{ after(end: () => Promise<void>): void }} context
-   * @param {{ size?: number, insecure?: boolean, members?: string[], listen?: string[],
+   * @param {{ size?: number, insecure?: boolean, host?: string, members?: string[], listen?: string[],
    *   flags?: (folder: string) => string[] | Promise<string[]> }} [options]
    */
-  static async start(context, { size = 3, insecure = false, members, listen, flags = () => [] } = {}) {
+  static async start(context, { size = 3, insecure = false, host = "127.0.0.1", members, listen, flags = () => [] } = {}) {
     const folder = await mkdtemp(join(tmpdir(), "raftmap-js-"));
     const ports = await freePorts(2 * size);
-    const addresses = listen ?? ports.slice(size).map((port) => `127.0.0.1:${port}`);
+    const addresses = listen ?? ports.slice(size).map((port) => `${host}:${port}`);
     const cluster = new Cluster(folder, addresses, insecure, await flags(folder));
     context.after(() => cluster.#end());
 
     cluster.#members = (members ?? addresses).flatMap((address, at) => ["--member", `${at + 1}=127.0.0.1:${ports[at]},${address}`]);
-    const named = addresses.map((_, at) => ["--server", `${at + 1}=127.0.0.1`]);
+    const named = addresses.map((_, at) => ["--server", `${at + 1}=127.0.0.1,::1`]);
     const clients = ["--client", "app", "--client", "client"];
     if (!insecure) await run(PROGRAM, ["certs", "--cluster", "js", "--out", cluster.certs, ...named.flat(), ...clients]);
     for (const id of cluster.ids) await cluster.wipe(id);

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { execFile, execFileSync } from "node:child_process";
 import { generateKeyPairSync } from "node:crypto";
+import dns from "node:dns";
 import { once } from "node:events";
 import { readFileSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
@@ -11,7 +12,7 @@ import process from "node:process";
 import { after, test } from "node:test";
 import { promisify } from "node:util";
 import { Client, NotApplied, readCertificates } from "raftmap";
-import { Cluster, freePorts } from "./servers.js";
+import { Cluster, freePorts, until } from "./servers.js";
 
 const timeoutMs = 60_000;
 const { token, hash } = JSON.parse(execFileSync(process.env.RAFTMAP_BIN ?? "raftmap", ["token", "till", "--json"], { encoding: "utf8" }));
@@ -167,4 +168,26 @@ test("a short program ends by itself, and uses no proxy", async (context) => {
     assert.deepEqual([stdout, stderr], ["tea\n", ""]);
   }
   assert.equal(visits, 0);
+});
+
+test("IPv6 addresses work with TLS, also with a zone, and when a member has told them", async (context) => {
+  const cluster = await Cluster.start(context, { host: "[::1]" });
+  const credentials = readCertificates(cluster.certs, "app");
+  const zoned = new Client(cluster.address(1).replace("::1", "::1%1"), { ...credentials, timeoutMs, discover: false });
+  context.after(() => zoned.close());
+  await zoned.put("six", "1");
+  const client = new Client(cluster.address(1), { ...credentials, timeoutMs });
+  context.after(() => client.close());
+  await client.put("six", "2");
+  await cluster.kill(1);
+  assert.equal((await client.get("six")).valueText, "2");
+});
+
+test("an error names each address of a host that could not be reached", async (context) => {
+  const [port] = await freePorts(1);
+  const both = [{ address: "::1", family: 6 }, { address: "127.0.0.1", family: 4 }];
+  context.mock.method(dns, "lookup", (_host, _options, callback) => callback(null, both));
+  const client = new Client(`both.test:${port}`, { timeoutMs: 300 });
+  context.after(() => client.close());
+  await until("the error", () => client.get("a").catch(({ message }) => /ECONNREFUSED ::1.*ECONNREFUSED 127\.0\.0\.1/.test(message)));
 });

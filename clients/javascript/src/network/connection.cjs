@@ -9,7 +9,7 @@ const { clearInterval, setInterval } = require("node:timers");
 const { Failed } = require("../attempts.cjs");
 const { parseJson } = require("../json.cjs");
 const { Limit } = require("../waiting.cjs");
-const { hostAndPort, normalize } = require("./endpoints.cjs");
+const { hostAndPort, normalize, withoutZone } = require("./endpoints.cjs");
 const { ABSENT, HEADER } = require("./home.cjs");
 const { isLookingUp, lookup } = require("./lookup.cjs");
 const { Pipelines } = require("./pipeline.cjs");
@@ -81,7 +81,10 @@ class Connection {
     this.#credentials = credentials;
     this.#onLost = onLost;
     const security = this.#security = credentials?.current();
-    this.#headers = security?.token ? { authorization: `Bearer ${security.token}`, [http2.sensitiveHeaders]: ["authorization"] } : {};
+    const authority = withoutZone(server);
+    const bearer = security?.token ? { authorization: `Bearer ${security.token}`, [http2.sensitiveHeaders]: ["authorization"] } : {};
+    // The default of Node.js lacks the brackets of an IPv6 address.
+    this.#headers = { ":authority": authority, ...bearer };
     const place = { ...hostAndPort(server), lookup };
     const { host } = place;
     const secured = {
@@ -92,7 +95,7 @@ class Connection {
     };
     const socket = security ? tls.connect({ ...place, ...secured }) : net.connect(place);
     this.#socket = socket.unref().on("error", (error) => (this.#error ??= error));
-    this.#session = http2.connect(`${security ? "https" : "http"}://${server}`, {
+    this.#session = http2.connect(`${security ? "https" : "http"}://${authority}`, {
       createConnection: () => socket,
       settings: { enablePush: false, initialWindowSize: STREAM_WINDOW },
       maxSessionMemory: SESSION_MEMORY_MB,
@@ -291,7 +294,9 @@ class Connection {
     const code = `${cause?.code ?? ""}`;
     const [, refusal] = REFUSALS.find(([pattern]) => pattern.test(code)) ?? [];
     if (this.#hasAnswered || (!refusal && (this.#security || this.#socket.bytesRead === 0))) {
-      return new Failed(cause?.message || "the connection was lost", { cause });
+      // If a host has several addresses, the error has one for each, and no message.
+      const errors = cause instanceof AggregateError ? cause.errors : [cause];
+      return new Failed(errors.map((each) => each?.message).join(", ") || "the connection was lost", { cause });
     }
     const plain = "the server does not speak HTTP/2 without TLS: it probably uses TLS, but the client does not";
     const reason = refusal ? `${refusal} (${code})` : plain;

@@ -2,15 +2,18 @@
 
 "use strict";
 
-const { isIPv6 } = require("node:net");
-
 /** @param {string} text */
 function parse(text) {
-  const address = text.toLowerCase().replace(/^https?:\/\//, "").replace(/\/$/, "");
-  const [, bracketed, name, port] = /^(?:\[(.*)\]|([\w.-]+)):(\d+)$/.exec(address) ?? [];
-  if (!port || (bracketed !== undefined && !isIPv6(bracketed)) || !URL.canParse(`http://${address}`)) return undefined;
-  return { address, host: bracketed ?? name, port: Number(port) };
+  const address = text.replace(/^https?:\/\//i, "").replace(/\/$/, "");
+  const [, bracketed, zone = "", name, port] = /^(?:\[([^%]*)(%[\w.-]+)?\]|([\w.-]+)):(\d+)$/.exec(address) ?? [];
+  const url = port && URL.parse(`http://${withoutZone(address)}`);
+  if (!url) return undefined;
+  const host = name?.toLowerCase() ?? `${url.hostname.slice(1, -1)}${zone}`;
+  return { address: bracketed ? `[${host}]:${port}` : `${host}:${port}`, host, port: Number(port) };
 }
+
+/** The zone of an IPv6 address names an interface of this machine, so it is not sent (RFC 6874, section 4). @param {string} address */
+const withoutZone = (address) => address.replace(/%[^\]]*/, "");
 
 /** The same address in the one form that is compared. Nothing if it is not an address. @param {string} [text] */
 const normalize = (text = "") => parse(text)?.address;
@@ -41,3 +44,4 @@ function readEndpoints(lists, isSecure) {
 exports.hostAndPort = hostAndPort;
 exports.normalize = normalize;
 exports.readEndpoints = readEndpoints;
+exports.withoutZone = withoutZone;

@@ -9,6 +9,8 @@ test("lists of endpoints are read as people write them", () => {
   for (const list of [" a:1, B:2 ,[::1]:3,", ["a:1", "", "\tb:2\n,,[::1]:3"], "https://a:1/,HTTPS://b:2,http://[::1]:3,a:1"]) {
     assert.deepEqual(readEndpoints(list, true), ["a:1", "b:2", "[::1]:3"]);
   }
+  assert.deepEqual(readEndpoints("[0:0::1]:3,[::1]:3,[FE80::1%enP1]:3", true), ["[::1]:3", "[fe80::1%enP1]:3"]);
+  assert.deepEqual(hostAndPort("[fe80::1%enP1]:3"), { host: "fe80::1%enP1", port: 3 });
   assert.deepEqual(hostAndPort("[::1]:3"), { host: "::1", port: 3 });
   for (const wrong of ["a", "a:http", "a:65536", "::1:7000", "[a]:1", "a b:1", ":1", "ftp://a:1", "a:1/map", "user@a:1", "1.2.3.400:1", "a%:1"]) {
     assert.throws(() => readEndpoints(["a:1", wrong], true), (error) => error.message.includes(`"${wrong}" is not an endpoint`), wrong);
