@@ -55,9 +55,16 @@ class Servers:
     """A cluster on this machine."""
 
     def __init__(
-        self, folder: Path, size: int = 3, *, tls: bool = True, options: tuple[str, ...] = (), named: str = "127.0.0.1"
+        self,
+        folder: Path,
+        size: int = 3,
+        *,
+        tls: bool = True,
+        options: tuple[str, ...] = (),
+        host: str = "127.0.0.1",
+        named: str = "",
     ) -> None:
-        """`named` is the host of the client addresses that the members tell, or a whole address."""
+        """They listen for clients at `host`. They tell `named` instead, if that is given: a host, or an address."""
         self.folder, self.certs = folder, folder / "certs"
         self._security = ["--certs", str(self.certs)] if tls else ["--insecure"]
         self._options = options
@@ -65,11 +72,11 @@ class Servers:
         # The servers stop when this process ends, however it does: it alone holds the other end of their input.
         self._input, self._alive = os.pipe()
         ids = range(1, size + 1)
-        hosts = [part for id in ids for part in ("--server", f"{id}=127.0.0.1")]
+        hosts = [part for id in ids for part in ("--server", f"{id}=127.0.0.1,::1")]
         raftmap("certs", "--cluster", "test", "--out", self.certs, "--client", "app", "--client", "client", *hosts)
         ports = free_ports(2 * size)
-        self._addresses = {id: f"127.0.0.1:{ports[id - 1]}" for id in ids}
-        told = {id: named if ":" in named else f"{named}:{ports[id - 1]}" for id in ids}
+        self._addresses = {id: f"{host}:{ports[id - 1]}" for id in ids}
+        told = {id: named if ":" in named else f"{named or host}:{ports[id - 1]}" for id in ids}
         members = self._members = [
             part for id in ids for part in ("--member", f"{id}=127.0.0.1:{ports[size + id - 1]},{told[id]}")
         ]

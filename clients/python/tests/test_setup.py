@@ -203,6 +203,20 @@ def test_what_is_not_an_endpoint_says_why(given: Any, reason: str) -> None:
         parse_all(given, tls=False)
 
 
+def test_ipv6_addresses_work_with_tls_also_with_a_zone_and_when_a_member_has_told_them(
+    kind: Any, start: Callable[..., Servers]
+) -> None:
+    assert parse_all("[FE80::1%enP1]:3", tls=True) == [("fe80::1%enP1", 3)]
+    servers = start(host="[::1]")
+    options = {"certs": servers.certs, "timeout": PATIENCE}
+    with kind(servers.address(1).replace("::1", "::1%1"), discover=False, **options) as client:
+        client.put("six", "1")
+    with kind(servers.address(1), **options) as client:
+        client.put("six", "2")
+        servers.kill(1)
+        assert client.get("six").value == b"2"
+
+
 def test_errors_can_be_copied_and_sent_to_other_processes() -> None:
     error = OutcomeUnknown("why", code="DEADLINE", server="a:1", attempts=2)
     for other in (copy.copy(error), pickle.loads(pickle.dumps(error))):

@@ -37,6 +37,7 @@ class Connection:
     def __init__(self, io: Io, endpoint: Endpoint, access: Access, home: Home) -> None:
         self._io, self.access = io, access
         context = access.tls
+        endpoint = endpoint.without_zone()
         self._home, self._mark = home, home.mark
         self._target = [(":method", "POST"), (":scheme", "https" if context else "http"), (":authority", str(endpoint))]
         #: By method: the encoded headers that all its requests share.

@@ -19,6 +19,10 @@ class Endpoint(NamedTuple):
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
 
+    def without_zone(self) -> Endpoint:
+        """The zone of an IPv6 address names an interface of this machine, so it is not sent (RFC 6874, section 4)."""
+        return Endpoint(self.host.partition("%")[0], self.port)
+
 
 def parse_all(given: str | Iterable[str], *, tls: bool) -> list[Endpoint]:
     """The endpoints of a list, which can have spaces, empty parts and a comma at its end."""
@@ -39,7 +43,7 @@ def parse(given: str) -> Endpoint:
     def invalid(reason: str) -> ConfigurationError:
         return ConfigurationError(f"{given!r} is not an endpoint: {reason}; write host:port")
 
-    text = re.sub(r"^https?://([^/]*)/?$", r"\1", given.lower())
+    text = re.sub(r"^https?://([^/]*)/?$", r"\1", given, flags=re.IGNORECASE)
     host, colon, port = text.rpartition(":")
     if not colon:
         raise invalid("it has no port")
@@ -52,6 +56,6 @@ def parse(given: str) -> Endpoint:
             raise invalid("the brackets do not contain an IPv6 address") from None
     if ":" in host:
         raise invalid("an IPv6 address must be in brackets")
-    if not _HOST.fullmatch(host):
+    if not _HOST.fullmatch(host.lower()):
         raise invalid("the host is neither a name nor an address")
-    return Endpoint(host, int(port))
+    return Endpoint(host.lower(), int(port))
