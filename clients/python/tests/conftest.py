@@ -4,6 +4,7 @@ import os
 import subprocess
 import sys
 import threading
+import zlib
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
 from typing import Any
@@ -32,6 +33,28 @@ def _no_settings(monkeypatch: pytest.MonkeyPatch) -> None:
     """The settings of whoever runs the tests do not count."""
     for name in [name for name in os.environ if name.startswith("RAFTMAP_") and name != "RAFTMAP_BIN"]:
         monkeypatch.delenv(name)
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--eager-tasks", action="store_true", help="use eager tasks in all tests, not only in half")
+
+
+@pytest.fixture(autouse=True)
+def _eager_tasks(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The event loops of half of the tests start their tasks eagerly. A test's name decides, so a failure repeats."""
+    if not (request.config.getoption("eager_tasks") or zlib.crc32(request.node.name.encode()) % 2):
+        return
+    usual = asyncio.new_event_loop
+
+    def new_event_loop() -> asyncio.AbstractEventLoop:
+        loop = usual()
+        loop.set_task_factory(asyncio.eager_task_factory)
+        return loop
+
+    # `asyncio.run` uses the second.
+    for module in (asyncio, asyncio.events):
+        monkeypatch.setattr(module, "new_event_loop", new_event_loop)
+    print("Tasks start eagerly in this test.")
 
 
 @pytest.fixture(scope="session")

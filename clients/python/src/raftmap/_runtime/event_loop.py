@@ -1,4 +1,7 @@
-"""Sockets and time for the tasks of an event loop."""
+"""Sockets and time for the tasks of an event loop.
+
+With an eager task factory, a task starts, and may end, within the call that creates it. So set up what it needs before.
+"""
 
 import asyncio
 import math
@@ -109,13 +112,13 @@ class AsyncioChannel:
         self._loop = asyncio.get_running_loop()
         self._reading: asyncio.Task[None] | None = None
         self._sending: asyncio.Task[None] | None = None
-        self._is_closed = False
+        self._is_sending = self._is_closed = False
 
     def start(self, receiver: Receiver) -> None:
+        self._tick(receiver)
         self._reading = asyncio.ensure_future(self._read(receiver))
         # A program can end with an idle connection, and without closing the client.
         self._reading._log_destroy_pending = False  # type: ignore[attr-defined]
-        self._tick(receiver)
 
     async def _read(self, receiver: Receiver) -> None:
         failure: OSError | None = None
@@ -126,7 +129,7 @@ class AsyncioChannel:
             failure = error
         finally:
             self._ticking.cancel()
-            if self._sending:
+            if self._sending and self._is_sending:
                 # The loop watches the socket until then, which must not be closed before.
                 self._sending.cancel()
                 await asyncio.wait({self._sending})
@@ -150,7 +153,7 @@ class AsyncioChannel:
 
     def flush(self) -> None:
         """Sends at once what the system takes, and has a task send the rest: nobody who is cancelled interrupts it."""
-        while self.outbox and not self._sending:
+        while self.outbox and not self._is_sending:
             data = self.outbox.popleft()
             try:
                 sent = self._raw.send(data)
@@ -162,13 +165,14 @@ class AsyncioChannel:
                 return
             if sent < len(data):
                 self.outbox.appendleft(data[sent:])
+                self._is_sending = True
                 self._sending = asyncio.ensure_future(self._send_rest())
 
     async def _send_rest(self) -> None:
         with suppress(OSError):
             while self.outbox:
                 await self._loop.sock_sendall(self._raw, self.outbox.popleft())
-        self._sending = None
+        self._is_sending = False
 
     def close(self) -> None:
         # This wakes the task that reads. On Windows, it does so only if the server responds; otherwise `_tick` does.
