@@ -8,6 +8,7 @@ timeout, or the servers have forgotten session 7, the call raises `OutcomeUnknow
 
 import json
 import math
+import os
 import random
 from collections.abc import Awaitable, Callable, Mapping
 from contextlib import AbstractContextManager
@@ -48,6 +49,7 @@ RESEND_MARGIN = 0.5
 #: For how many named maps a client keeps a `Core`.
 MAPS_KEPT = 256
 
+_FORKED = "this began before a fork, and continues only in the parent process"
 _STALE = b'"consistency":"STALE","minRevision":"%d"'
 
 
@@ -64,6 +66,7 @@ class Core:
         self._scans = Scans(self._network, io, settings.attempt_timeout)
         self._admission, self._waiting_places = io.admission(CALLS_MAX), io.gate(CALLS_MAX)
         self._sessions, self._waiting_sessions = Sessions(io.gate(1)), WaitingSessions(io)
+        self._process = os.getpid()
         self._polls: set[Poll] = set()
         self.key_queues = KeyQueues(io)
         #: The field that names the map, in JSON. Empty: the default map.
@@ -257,6 +260,7 @@ class Core:
                     if wait:
                         request = extended(request, b'"waitMs":%d' % math.ceil(wait * 1000))
                     try:
+                        self._check_process()
                         return await self._attempt(call, request, run, wait=wait)
                     except Failed as failed:
                         if failed.next is Next.NEW_SESSION:
@@ -267,6 +271,11 @@ class Core:
                             break
             finally:
                 session.end(sequence)
+
+    def _check_process(self) -> None:
+        """A write of gevent that has survived a fork would take a sequence that the parent uses for another write."""
+        if self._process != os.getpid():
+            raise Failed("", _FORKED, maybe_applied=True, next=Next.END)
 
     def _wait(self, run: Run) -> float:
         """How long an attempt that begins now may wait at its server."""
@@ -385,16 +394,19 @@ class Core:
         return following
 
 
-def pinned(core: Callable[[], Core], first: Core) -> Callable[[], Core]:
+def pinned(core: Callable[[], Core], first: Core, *, only_reads: bool = False) -> Callable[[], Core]:
     """For work of several requests, which must not continue elsewhere when a test's fixture redirects the client.
 
-    `first` is the one with which the work begins.
+    `first` is the one with which the work begins. Unless it only reads, it must not continue in a forked process
+    either, because both processes would then write.
     """
-    home = first.home
+    home, process = first.home, os.getpid()
 
     def same() -> Core:
         if (current := core()).home is not home:
             raise NotApplied("a test server has started or stopped since this began: start it again", is_final=True)
+        if not only_reads and process != os.getpid():
+            raise NotApplied(_FORKED, is_final=True)
         return current
 
     return same

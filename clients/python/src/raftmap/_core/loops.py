@@ -35,7 +35,7 @@ class Loop:
         """The next page; `None` after the last one."""
         if not self.pages:
             check_not_escaping(self._core, "keys" if self._request["keysOnly"] else "range")
-            self._core = pinned(self._core, self._core())
+            self._core = pinned(self._core, self._core(), only_reads=True)
             self.pages = await self._open(self._request)
         while True:
             try:

@@ -2,7 +2,6 @@
 
 import asyncio
 import math
-import threading
 from collections.abc import Awaitable, Callable, Iterable
 from datetime import timedelta
 from types import TracebackType
@@ -14,6 +13,7 @@ from .._protocol.calls import Text, is_function
 from .._runtime.blocking import BlockingIo, run
 from .._runtime.clock import uptime
 from .._runtime.event_loop import AsyncioIo
+from .._runtime.threads import start_thread
 from .._typed.transaction import AsyncTransaction, Transaction
 from .._types import Committed, Operation
 from .lease import Lease
@@ -48,7 +48,7 @@ class Lock(Locking):
             NotFree: If it was not free in time.
         """
         lease = run(self._acquire())
-        threading.Thread(target=lambda: run(self._keep(lease)), name="raftmap lock", daemon=True).start()
+        start_thread("lock", lambda: run(self._keep(lease)), lease.lose)
         return self
 
     @overload

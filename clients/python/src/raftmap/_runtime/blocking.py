@@ -15,8 +15,10 @@ from contextlib import suppress
 from typing import Any
 
 from .clock import now, uptime
+from .forks import renew_in_children
 from .io import RECEIVE_BYTES, TICK, Address, Io, Receiver, seconds_left
 from .lookup import LOOKUPS, literal
+from .threads import start_thread
 
 #: The client closes a connection whose server accepts no data for so many seconds.
 SEND_TIMEOUT = 10.0
@@ -45,12 +47,16 @@ class BlockingChannel:
         #: Wakes the thread.
         self._wanted = threading.Event()
         self._is_lost = self._is_closed = False
+        renew_in_children(self)
+
+    def _renew(self) -> None:
+        self.abandon()
 
     def start(self, receiver: Receiver) -> None:
         self._receiver = receiver
         self._raw.setblocking(False)
         self._wanted.set()
-        threading.Thread(target=self._follow, name="raftmap connection", daemon=True).start()
+        start_thread("connection", self._follow, self.close)
 
     def read_until(self, is_over: Callable[[], object], until: float) -> None:
         if not self._reading.acquire(blocking=False):
@@ -158,6 +164,8 @@ class BlockingChannel:
         self._wanted.set()
 
     def abandon(self) -> None:
+        # With gevent, the thread that reads survives a fork, and has to find out.
+        self._is_closed = True
         self._raw.close()
 
 
@@ -284,10 +292,12 @@ class BlockingIo(Io):
     async def connect(self, address: Address, until: float) -> BlockingChannel:
         raw = socket.socket(address[0], socket.SOCK_STREAM)
         try:
+            # Created first, so that a process that is forked meanwhile closes its copy of the socket.
+            channel = BlockingChannel(raw)
             raw.settimeout(seconds_left(until))
             raw.connect(address[4])
             raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-            return BlockingChannel(raw)
+            return channel
         except BaseException:
             raw.close()
             raise
@@ -297,7 +307,7 @@ class BlockingIo(Io):
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         try:
-            threading.Thread(target=run, args=(work,), name="raftmap", daemon=True).start()
+            start_thread("call", lambda: run(work))
         except RuntimeError:
             work.close()
             raise

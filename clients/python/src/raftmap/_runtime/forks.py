@@ -1,4 +1,7 @@
-"""Forked processes: a session, a connection or a lock of the parent process is of no use to them."""
+"""Forked processes: a session, a connection or a lock of the parent process is of no use to them.
+
+Threads do not survive a fork, but those of gevent do. They continue in both processes, with the objects that they had.
+"""
 
 import os
 import weakref

@@ -12,6 +12,7 @@ from concurrent.futures import Future
 from .clock import now
 from .forks import renew_in_children
 from .io import Address, LookupTimeout
+from .threads import start_thread
 
 #: Seconds after a lookup until the next one starts at the earliest.
 REUSED_FOR = 1.0
@@ -63,7 +64,7 @@ class Lookup:
 
     def start(self) -> None:
         try:
-            threading.Thread(target=self._run, name="raftmap lookup", daemon=True).start()
+            start_thread("lookup", self._run)
         except RuntimeError:
             self._run()
 

@@ -9,6 +9,7 @@ from types import BuiltinFunctionType
 from typing import Any
 
 from .clock import now
+from .threads import start_thread
 
 #: Seconds by which a loop with a coarse clock may call too early.
 _TOLERANCE = 0.05
@@ -35,9 +36,8 @@ class Timer:
         if type(time.monotonic) is BuiltinFunctionType:
             self._pending = self._loop.call_later(seconds, self._fire)
         else:
-            self._pending = thread = threading.Timer(min(seconds, threading.TIMEOUT_MAX), self._wake_loop)
-            thread.daemon = True
-            thread.start()
+            self._pending = timer = threading.Timer(min(seconds, threading.TIMEOUT_MAX), self._wake_loop)
+            start_thread("timer", timer.run, timer.cancel)
 
     def _wake_loop(self) -> None:
         # The loop may be closed.

@@ -19,6 +19,7 @@ from .._runtime.clock import now, uptime
 from .._runtime.event_loop import AsyncioIo, within
 from .._runtime.forks import renew_in_children
 from .._runtime.io import Io
+from .._runtime.threads import start_thread
 from .._types import Changes, Entry, to_bytes
 from .mirror_clock import MirrorClock
 from .watch import WAIT, AsyncWatch, Watch, Watching
@@ -101,36 +102,40 @@ class Mirrored:
             raise copy(refusal)
 
     async def _load(self) -> None:
-        if not await self._advance():
+        if not await self._advance(self._watching):
             raise ClientClosed
         self._told = self._changes
 
-    async def _follow(self) -> None:
-        while not self._watching.has_ended:
-            if not await self._try_advance():
+    async def _follow(self, watching: Watching) -> None:
+        """With gevent, this survives a fork. It must then leave the copy to the watch that has replaced its own."""
+        while not watching.has_ended:
+            if not await self._try_advance(watching):
                 await self._closed.wait(RETRY_PAUSE)
-        await self._notify()
 
-    async def _try_advance(self) -> bool:
+    async def _try_advance(self, watching: Watching) -> bool:
         """Keeps any error for the program, and returns whether there was none."""
         try:
-            await self._advance()
+            await self._advance(watching)
         except Exception as error:
-            self._fail(error if isinstance(error, NotApplied) else NotApplied(repr(error), is_final=True))
+            if watching is self._watching:
+                self._fail(error if isinstance(error, NotApplied) else NotApplied(repr(error), is_final=True))
         if self._has_news:
             await self._notify()
         return not self._is_failing
 
-    async def _advance(self) -> bool:
+    async def _advance(self, watching: Watching) -> bool:
         """Takes in the next message. Returns `False` if the mirror is closed instead."""
         # After an error, reads may be waiting for the confirmation that nothing has changed.
-        if not (page := await self._watching._next_page(0 if self._is_failing else WAIT)):
+        if not (page := await watching._next_page(0 if self._is_failing else WAIT)):
             return False
         arrived_at = uptime()
         is_prompt = not (page.reset or self._is_failing) and arrived_at - self._clock.arrived_at < WAIT + PROMPT_MARGIN
         clock = self._clock.after(page, arrived_at, is_prompt=is_prompt)
         self._needs_time |= not is_prompt
-        self._apply(page, await self._synchronized(clock, page) if self._needs_time else clock)
+        if self._needs_time:
+            clock = await self._synchronized(clock, page)
+        if watching is self._watching:
+            self._apply(page, clock)
         return True
 
     def _apply(self, page: Changes, clock: MirrorClock) -> None:
@@ -190,7 +195,6 @@ class Mirror(Mirrored, Closing):
     """
 
     def __init__(self, watch: Watch) -> None:
-        self._watch = watch
         self._news = threading.Condition()
         self._has_thread = True
         super().__init__(watch, BlockingIo())
@@ -198,14 +202,21 @@ class Mirror(Mirrored, Closing):
         self._start_thread()
 
     def _start_thread(self) -> None:
-        threading.Thread(target=lambda: run(self._follow()), name="raftmap mirror", daemon=True).start()
+        watching, news = self._watching, self._news
+
+        def follow() -> None:
+            run(self._follow(watching))
+            with news:
+                news.notify_all()
+
+        start_thread("mirror", follow, self.close)
         self._has_thread = True
 
     def _renew(self) -> None:
         super()._renew()
         self._news, self._has_thread, self._resuming = threading.Condition(), False, BlockingGate(1)
         # The parent's thread may have received changes that it had not applied yet.
-        self._watch._start_over()
+        self._watching = self._watching._replace()
 
     def _resume(self) -> None:
         if self._has_thread:
@@ -214,7 +225,7 @@ class Mirror(Mirrored, Closing):
         try:
             if self._has_thread:
                 return
-            run(self._try_advance())
+            run(self._try_advance(self._watching))
             self._start_thread()
         finally:
             self._resuming.leave()
@@ -229,13 +240,17 @@ class Mirror(Mirrored, Closing):
         """
         check_seconds("timeout", timeout)
         self._resume()
-        with self._news:
-            self._news.wait_for(lambda: self._has_news or self._watch.has_ended, timeout)
-            return self._take_news() if self._has_news else None
+        news, watching, began = self._news, self._watching, now()
+        with news:
+            news.wait_for(lambda: self._has_news or watching.has_ended, timeout)
+            if watching is self._watching:
+                return self._take_news() if self._has_news else None
+        # With gevent, this call has survived a fork.
+        return self.changed(timeout=None if timeout is None else max(0.0, began + timeout - now()))
 
     def close(self) -> None:
         """Stops updating the copy."""
-        self._watch.close()
+        self._watching._poll.end()
         self._closed.set()
         run(self._notify())
 
@@ -259,7 +274,12 @@ class AsyncMirror(Mirrored, AsyncClosing):
 
     async def _start(self) -> Self:
         await self._load()
-        self._following = asyncio.ensure_future(self._follow())
+
+        async def follow() -> None:
+            await self._follow(self._watch)
+            await self._notify()
+
+        self._following = asyncio.ensure_future(follow())
         return self
 
     def _renew(self) -> None:

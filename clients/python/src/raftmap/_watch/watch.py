@@ -2,6 +2,8 @@
 
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
+from copy import copy
+from typing import Self
 
 from .._arguments import check_integer, check_seconds
 from .._closing import AsyncClosing, Closing
@@ -60,11 +62,15 @@ class Watching:
                 return True
         return self._poll.has_ended
 
-    def _start_over(self) -> None:
-        """Begins with the entries again, and forgets the request that is in progress."""
-        self._resume.start_over()
-        if not self._poll.has_ended:
-            self._poll = Poll()
+    def _replace(self) -> Self:
+        """In a forked process: ends this watch, and returns one that begins with the entries again."""
+        if self._poll.has_ended:
+            return self
+        # Not `end`, which takes a lock that a thread of the parent process may hold.
+        self._poll.has_ended = True
+        other = copy(self)
+        other._resume, other._poll = Resume(0), Poll()
+        return other
 
     async def _next(self) -> Changes | None:
         """The next changes; `None` once the watch or the client is closed."""
