@@ -5,7 +5,8 @@ from __future__ import annotations
 
 import math
 from dataclasses import InitVar, dataclass, field
-from typing import Annotated, Any, Literal, NewType, NotRequired, Optional, TypedDict
+from decimal import Decimal
+from typing import Annotated, Any, Literal, Never, NewType, NotRequired, Optional, ReadOnly, TypedDict
 
 import pytest
 
@@ -42,6 +43,26 @@ class User(TypedDict):
     age: NotRequired[int]
 
 
+class Prices(TypedDict, extra_items=ReadOnly[Decimal]):
+    currency: str
+
+
+class LocalPrices(Prices):
+    pass
+
+
+class Folder(TypedDict, extra_items="Folder | Name"):
+    pass
+
+
+class Point(TypedDict, closed=True):
+    x: int
+
+
+class Empty(TypedDict, extra_items=Never):
+    pass
+
+
 @pytest.mark.parametrize(
     ("kind", "value", "stored"),
     [
@@ -59,6 +80,9 @@ class User(TypedDict):
         ),
         (User | None, {"name": "ann"}, '{"name":"ann"}'),
         (User, {"name": "ann", "age": 3, "new": [1]}, '{"name":"ann","age":3,"new":[1]}'),
+        (Prices, {"currency": "EUR", "tea": Decimal("1.50")}, '{"currency":"EUR","tea":"1.50"}'),
+        (LocalPrices, {"currency": "EUR", "tea": Decimal("1.50")}, '{"currency":"EUR","tea":"1.50"}'),
+        (Folder, {"a": {"b": "c"}}, '{"a":{"b":"c"}}'),
     ],
 )
 def test_a_value_comes_back_as_it_was(kind: Any, value: Any, stored: str) -> None:
@@ -96,6 +120,26 @@ def test_what_other_programs_write_is_read() -> None:
 def test_a_value_that_would_change_is_refused(kind: Any, value: Any, reason: str) -> None:
     with pytest.raises((TypeError, ValueError), match=reason):
         Json(kind).encode(value)
+
+
+@pytest.mark.parametrize(
+    ("kind", "value"),
+    [
+        (LocalPrices, {"currency": "EUR", "y": []}),
+        (Folder, {"a": {"y": 1}}),
+        (Point, {"x": 1, "y": 2}),
+        (Empty, {"y": 2}),
+    ],
+)
+def test_further_keys_of_a_typed_dict_must_have_their_type(kind: Any, value: Any) -> None:
+    with pytest.raises(TypeError, match=r"\['y'\]"):
+        Json(kind).encode(value)
+
+
+def test_an_update_keeps_the_stored_keys_that_a_closed_typed_dict_lacks(client: Any) -> None:
+    client.put("point", '{"x":1,"y":2}')
+    assert client.typed("", str, Point).update("point", lambda point: point | {"x": 3}) == {"x": 3}
+    assert client.get("point").value == b'{"x":3,"y":2}'
 
 
 def test_a_value_that_contains_itself_is_refused() -> None:

@@ -95,7 +95,8 @@ class Client(BaseClient, Closing):
         - `list[T]`, `tuple`, `NamedTuple`, `set[T]` and `frozenset[T]`, as arrays. Sets are sorted. A tuple is not a
           list.
         - `dict[K, T]`, where `K` is `str`, `int`, or a type that is stored as one of these.
-        - Dataclasses and `TypedDict`. A missing field of a dataclass gets its default.
+        - Dataclasses and `TypedDict`. A missing field of a dataclass gets its default. A `TypedDict` can have
+          `extra_items`. With `closed=True`, a write refuses further keys, and a read skips them.
         - Models of pydantic 2, or a `TypeAdapter`. pydantic converts and checks them, also at each write. A value that
           it would not read back, such as a `SecretStr`, is refused.
         - Unions whose members differ in JSON: `int | None`, but not `datetime | str`. At most one member can be an

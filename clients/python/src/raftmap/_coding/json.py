@@ -2,15 +2,19 @@
 
 import dataclasses
 import json
+import sys
 from contextlib import suppress
 from decimal import Decimal
 from enum import Enum
 from functools import lru_cache
-from types import NoneType, UnionType
+from types import NoneType, SimpleNamespace, UnionType
 from typing import (
     Annotated,
     Any,
     Literal,
+    Never,
+    NoExtraItems,
+    NoReturn,
     NotRequired,
     ReadOnly,
     Required,
@@ -128,6 +132,7 @@ class _Forms:
     def _of_class(self, kind: Any) -> Form:
         try:
             hints = _hints(kind)
+            extra = _extra_items(kind) if _is_typed_dict(kind) else Never
         except (NameError, TypeError) as error:
             raise unsupported(kind, f"the types of its fields are unknown ({error})") from None
         if _is_named_tuple(kind):
@@ -139,14 +144,21 @@ class _Forms:
         readers: dict[str, Convert] = {}
         if _is_typed_dict(kind):
             required = {name for name, hint in hints.items() if _is_required(kind, name, hint)}
-            # A `TypedDict` may have further keys, which an update must not lose.
-            form = Form(_fields(writers, required, _any), _fields(readers, required, _any), (dict,))
+            if extra is Never:
+                # As for a dataclass, a read skips further keys, and an update keeps them.
+                form = Form(_fields(writers, required, _refuse_key), _fields(readers, required, None), (dict,))
+            else:
+                # Their form is built below, because it can contain this one.
+                write = _fields(writers, required, lambda value: further.write(value))
+                form = Form(write, _fields(readers, required, lambda value: further.read(value)), (dict,))
         else:
             if any(isinstance(hint, dataclasses.InitVar) for hint in hints.values()):
                 raise unsupported(kind, "an InitVar cannot be read from an instance")
             hints = {field.name: hints[field.name] for field in dataclasses.fields(kind)}
             form = _dataclass(kind, writers, readers)
         self._classes[kind] = form
+        if extra is not Never:
+            further: Form = self.of(extra)
         for name, hint in hints.items():
             writers[name], readers[name], *_ = self.of(hint)
         return form
@@ -160,6 +172,24 @@ def _hints(kind: type) -> dict[str, Any]:
     except NameError:
         # A class that is defined in a function, and names itself.
         return get_type_hints(kind, localns={kind.__name__: kind}, include_extras=True)
+
+
+def _extra_items(kind: Any) -> Any:
+    """The type of the further keys of a `TypedDict` (PEP 728): `Never` if it is closed, `Any` if it is open."""
+    if getattr(kind, "__closed__", None):
+        return Never
+    if (given := getattr(kind, "__extra_items__", NoExtraItems)) is NoExtraItems:
+        # A subclass inherits the type, but not these attributes.
+        inherited = (_extra_items(get_origin(base) or base) for base in getattr(kind, "__orig_bases__", ()))
+        return next((extra for extra in inherited if extra is not Any), Any)
+    # This resolves names in quotes, and removes `ReadOnly`.
+    names = getattr(sys.modules.get(kind.__module__), "__dict__", {})
+    extra = get_type_hints(SimpleNamespace(__annotations__={"extra": given}), names, {kind.__name__: kind})["extra"]
+    return Never if extra is NoReturn else Any if extra is object else extra
+
+
+def _refuse_key(value: Any) -> Never:
+    raise Mismatch("is not a key of this closed TypedDict")
 
 
 def _is_typed_dict(kind: type) -> bool:
