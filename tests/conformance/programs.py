@@ -162,7 +162,7 @@ class Generator:
         if kind != "delete":
             bounds += [{}, {}, {}, {"after": "a"}, {"start": "e", "end": "f"}]
         options = self._random.choice(bounds)
-        if kind != "count" and self._chance(0.3):
+        if kind != "count" and self._chance(0.3) and "after" not in options:
             options["reverse"] = True
         if kind != "count" and self._chance(0.4):
             options["limit"] = self._random.randint(1, 3)

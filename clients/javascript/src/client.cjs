@@ -5,7 +5,7 @@
 const process = require("node:process");
 const { kindOf, refuseMore, requireArray, requireInteger, requireOptions, withoutIndex } = require("./arguments.cjs");
 const { Calls } = require("./calls.cjs");
-const { CALL_OPTIONS, READ_OPTIONS, entryIn, freshness, hasRevision, keyMessage, put, putMessage, rangeMessage } = require("./data.cjs");
+const { CALL_OPTIONS, READ_OPTIONS, entryIn, freshness, hasRevision, keyMessage, put, putMessage, rangeMessage, refuseAfterInReverse } = require("./data.cjs");
 const { readVariables } = require("./environment.cjs");
 const { reveal } = require("./isolation.cjs");
 const { withJson } = require("./json.cjs");
@@ -463,6 +463,7 @@ class Client {
   scan(range = "", options = {}) {
     requireOptions("scan(range, options)", withoutIndex(arguments), 1, SCAN_OPTIONS);
     const { limit = 0, reverse = false, keysOnly = false } = options;
+    refuseAfterInReverse(range, reverse);
     const message = { ...rangeMessage(range), limit, reverse, keysOnly, ...freshness(options) };
     // For the servers, 0 is no limit.
     if (options.limit === 0) return Scan.empty();

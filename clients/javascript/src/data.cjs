@@ -219,7 +219,7 @@ function get(key) {
  * @typedef {object} Range
  * @property {Data} [prefix] The keys that begin with this.
  * @property {Data} [start] The first key, inclusive.
- * @property {Data} [after] The keys after this one, to continue a scan.
+ * @property {Data} [after] The keys after this one, to continue a scan. With `reverse`, pass the last key as `end` instead.
  * @property {Data} [end] The keys before this one.
  */
 
@@ -236,6 +236,12 @@ function rangeMessage(range) {
   starts.sort(Buffer.compare);
   ends.sort(Buffer.compare);
   return { start: starts[starts.length - 1].toString("base64"), end: ends[0]?.toString("base64") ?? "" };
+}
+
+/** @param {unknown} range @param {boolean | undefined} reverse */
+function refuseAfterInReverse(range, reverse) {
+  if (!reverse || /** @type {Range | undefined} */ (range)?.after === undefined) return;
+  throw new RangeError("after is ambiguous with reverse: pass the last key as end to continue, or start for a lower bound");
 }
 
 /** The first key with a prefix, and the first one after all of these. The latter is empty if there is none. @param {Buffer} prefix */
@@ -264,4 +270,5 @@ exports.present = present;
 exports.put = put;
 exports.putMessage = putMessage;
 exports.rangeMessage = rangeMessage;
+exports.refuseAfterInReverse = refuseAfterInReverse;
 exports.toBytes = toBytes;

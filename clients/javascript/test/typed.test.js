@@ -97,6 +97,10 @@ test("many keys are set, and a range is counted and deleted", async () => {
   assert.deepEqual([await map.deleteRange({ start: 6, end: 5 }), await map.deleteRange({}, { reverse: true, limit: 1 })], [0, 1]);
   await assert.rejects(map.deleteRange({ start: undefined }), /use clear/);
   await assert.rejects(client.typed("many").deleteRange({ prefix: "" }), /use clear/);
+  const backwards = { after: -3, reverse: true };
+  for (const call of [() => map.keys(backwards), () => map.deleteRange({ after: -3 }, { reverse: true }), () => client.transact((tx) => tx.keys(map, backwards))]) {
+    await assert.rejects(async () => await call(), /pass the last key as end/);
+  }
   assert.deepEqual(await map.keys({ after: -3 }), [-2, -1, 998]);
   assert.deepEqual([await client.typed("many").size({ prefix: "-" }), await client.typed("many").deleteRange({ prefix: "-" })], [5, 5]);
 });

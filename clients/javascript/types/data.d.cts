@@ -16,6 +16,7 @@ export { present };
 export { put };
 export { putMessage };
 export { rangeMessage };
+export { refuseAfterInReverse };
 export { toBytes };
 export type Data = string | Uint8Array;
 export type Bytes = typeof globalThis extends {
@@ -193,7 +194,7 @@ export type Range = {
      */
     start?: Data;
     /**
-     * The keys after this one, to continue a scan.
+     * The keys after this one, to continue a scan. With `reverse`, pass the last key as `end` instead.
      */
     after?: Data;
     /**
@@ -206,7 +207,7 @@ export type Range = {
  * @typedef {object} Range
  * @property {Data} [prefix] The keys that begin with this.
  * @property {Data} [start] The first key, inclusive.
- * @property {Data} [after] The keys after this one, to continue a scan.
+ * @property {Data} [after] The keys after this one, to continue a scan. With `reverse`, pass the last key as `end` instead.
  * @property {Data} [end] The keys before this one.
  */
 /** @param {Data | Range} range a prefix or a range */
@@ -214,3 +215,5 @@ declare function rangeMessage(range: Data | Range): {
     start: string;
     end: string;
 };
+/** @param {unknown} range @param {boolean | undefined} reverse */
+declare function refuseAfterInReverse(range: unknown, reverse: boolean | undefined): void;

@@ -96,6 +96,8 @@ def test_the_calls_of_a_map_see_the_writes_of_the_function(client: Client, numbe
         assert (list(view.values()), next(reversed(view.items()))) == ([1, 5, 4, 7], (40, 7))
         assert (len(view), bool(view)) == (4, True)
         assert (dict(view.range(15, 40)), list(view.keys(after=10, limit=2))) == ({15: 5, 30: 4}, [15, 30])
+        with pytest.raises(ValueError, match="pass the last key as `end`"):
+            view.keys(after=10, reverse=True)
         assert (view.count(11, 40), view.count(limit=3), view.count(limit=0), view.count(9, 9)) == (2, 3, 0, 0)
         assert (view.delete_range(end=40, reverse=True, limit=2), len(view)) == (2, 2)
 

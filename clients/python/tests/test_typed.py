@@ -119,7 +119,11 @@ def test_a_range_is_paged_counted_and_deleted(typed: Any) -> None:
     numbers = typed(int, int)
     numbers.update({number: number for number in range(-5, 1000)})
     assert list(numbers.range(after=-1, limit=2)) == [(0, 0), (1, 1)]
-    assert list(numbers.keys(after=3, start=0, end=6, reverse=True)) == [5, 4]
+    assert list(numbers.keys(after=3, start=0, end=6)) == [4, 5]
+    assert list(numbers.keys(after=None, end=6, reverse=True, limit=2)) == [5, 4]
+    for call in (numbers.keys, numbers.delete_range):
+        with pytest.raises(ValueError, match="pass the last key as `end`"):
+            call(after=3, reverse=True)
     assert (list(numbers.values(after=3, start=998)), list(numbers.items(after=999))) == ([998, 999], [])
     assert [numbers.count(), numbers.count(0, 10), numbers.count(after=990), numbers.count(5, 5)] == [1005, 10, 9, 0]
     assert [numbers.delete_range(0, 998), numbers.delete_range(0, 998), numbers.delete_range(5, 5)] == [998, 0, 0]

@@ -36,7 +36,7 @@ const { encodeRange, keyTypeOf, showKey } = require("./keys.cjs");
  * @template K
  * @typedef {object} KeyRange
  * @property {K | FirstParts<K>} [start] The first key, inclusive.
- * @property {K | FirstParts<K>} [after] The keys after this one.
+ * @property {K | FirstParts<K>} [after] The keys after this one. With `reverse`, pass the last key as `end` instead.
  * @property {K | FirstParts<K>} [end] The keys before this one.
  * @property {K extends string ? string : K extends Uint8Array ? Uint8Array : FirstParts<K>} [prefix] The keys that begin with this.
  */

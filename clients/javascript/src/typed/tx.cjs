@@ -3,7 +3,7 @@
 "use strict";
 
 const { BOUNDS, kindOf, positive, refuseMore, requireArray, requireFunction, requireOptions } = require("../arguments.cjs");
-const { CALL_OPTIONS, rangeMessage } = require("../data.cjs");
+const { CALL_OPTIONS, rangeMessage, refuseAfterInReverse } = require("../data.cjs");
 const { Scan } = require("../scan.cjs");
 const { placeOf } = require("./draft.cjs");
 const { keyFrom } = require("./listing.cjs");
@@ -331,6 +331,7 @@ class Transaction {
   #select(map, range, { limit = Infinity, reverse = false } = {}, keysOnly = false) {
     this.#attempt.checkInUse();
     const { source, coding } = this.#partsOf(map, "first");
+    refuseAfterInReverse(range, reverse);
     const { start, end } = rangeMessage(coding.encodeRange(range));
     return { coding, query: { span: { map: source.name, start: keyFrom(start), end: keyFrom(end) }, reverse, limit, keysOnly } };
   }

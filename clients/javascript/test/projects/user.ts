@@ -112,7 +112,7 @@ is<User | undefined>()(await client.transact(async (tx) => {
 
 const slots = client.typed<string, ["string", "number"]>("slots", { keys: ["string", "number"] });
 is<number>()(await (await client.lock("job")).transact(async (tx) => {
-  is<number[]>()(await tx.keys(users, { after: 5, limit: 1, reverse: true }));
+  is<number[]>()(await tx.keys(users, { end: 5, limit: 1, reverse: true }));
   is<string[]>()(await tx.values(slots, { prefix: ["hall"] }));
   is<[string, number][]>()(await tx.range(stock, { prefix: "a" }, { limit: 1 }));
   for await (const entry of tx.entries(users)) is<[number, User]>()(entry);

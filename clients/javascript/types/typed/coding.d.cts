@@ -32,7 +32,7 @@ export type KeyRange<K> = {
      */
     start?: K | FirstParts<K>;
     /**
-     * The keys after this one.
+     * The keys after this one. With `reverse`, pass the last key as `end` instead.
      */
     after?: K | FirstParts<K>;
     /**

@@ -151,7 +151,7 @@ class AsyncTypedMap[K: Key, V]:
         Args:
             start: The first key, inclusive. If keys are tuples, each bound can also be their first parts.
             end: The end of the range, exclusive.
-            after: Only the keys after this one, for paging.
+            after: Only the keys after this one, for paging. With `reverse`, pass the last key as `end` instead.
             prefix: Only the keys that begin with it. Integers, UUIDs and dates have no prefix.
             reverse: Whether to begin with the last key.
             limit: The largest number of entries.

@@ -236,6 +236,10 @@ def query_of[K: Key](
     if unknown:
         raise TypeError(f"this range has no option {min(unknown)!r}")
     check_flag("reverse", reverse)
+    if reverse and after is not None:
+        raise ValueError(
+            "`after` is ambiguous with `reverse`: pass the last key as `end` to continue, or `start` for a lower bound"
+        )
     if limit is not None and natural("limit", limit) >= 2**32:
         limit = None
     bounds = coding.keys.bounds(start, end, after, prefix)
