@@ -29,7 +29,7 @@ SECTIONS = {
     "Clients": "Client",
     "Typed maps": "TypedMap Codec",
     "Transactions": "Transaction TransactionMap outside_transaction",
-    "Watches": "TypedWatch TypedChanges TypedChange Watch Changes Change",
+    "Watches": "TypedWatch TypedChanges TypedChange TypedPut TypedRemoval Watch Changes Change",
     "Mirrors": "TypedMirror Mirror",
     "Locks": "Lock Lost",
     "Conditions and operations": "Condition absent present has_revision has_value Operation put delete get extend add",

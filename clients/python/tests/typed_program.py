@@ -61,6 +61,11 @@ def with_threads(client: Client) -> MutableMapping[str, int]:
     assert_type(client.lock("a").transact([]), Committed)
     with stock.watch() as watch, stock.mirror() as mirror:
         assert_type(next(watch).changes[0].value, int | None)
+        for change in next(watch).changes:
+            if change.kind == "put":
+                assert_type(change.value, int)
+            elif change.kind != "extended":
+                assert_type(change.value, None)
         copy: Mapping[str, int] = mirror
         assert_type(copy["apples"], int)
         mirror["apples"] = 1  # type: ignore[index]

@@ -26,7 +26,7 @@ from ._typed.map import TypedMap
 from ._typed.mirror import AsyncTypedMirror, TypedMirror
 from ._typed.transaction import AsyncTransaction, Transaction
 from ._typed.transaction_map import TransactionMap
-from ._typed.watch import AsyncTypedWatch, TypedChange, TypedChanges, TypedWatch
+from ._typed.watch import AsyncTypedWatch, TypedChange, TypedChanges, TypedPut, TypedRemoval, TypedWatch
 from ._types import (
     Change,
     Changes,
@@ -92,6 +92,8 @@ __all__ = [
     "TypedChanges",
     "TypedMap",
     "TypedMirror",
+    "TypedPut",
+    "TypedRemoval",
     "TypedWatch",
     "Watch",
     "Written",

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
-from typing import Literal
+from typing import Literal, cast
 
 from .._closing import AsyncClosing, Closing
 from .._coding.coding import Coding
@@ -13,6 +13,8 @@ from .._watch.watch import AsyncWatch, Watch
 
 class TypedChange[K: Key, V]:
     """A change of one key of a typed map.
+
+    It is a `TypedPut` or a `TypedRemoval`. Type checkers tell them apart by `kind`, and then know the type of `value`.
 
     A key or value of another type does not end the watch: only reading `key` or `value` raises `DecodeError`.
     """
@@ -41,6 +43,30 @@ class TypedChange[K: Key, V]:
         return f"<TypedChange: {self.kind} {self._coding.describe(self._change.key)} at revision {self.revision}>"
 
 
+class TypedPut[K: Key, V](TypedChange[K, V]):
+    """A `TypedChange` of the `kind` `put` or `extended`. Its `value` is a `V`."""
+
+    kind: Literal["put", "extended"]
+    """`put` if the key was set, or existed when the watch began; `extended` if only its expiry has changed."""
+
+    @property
+    def value(self) -> V:
+        """The value from then on."""
+        return cast("V", super().value)
+
+
+class TypedRemoval[K: Key, V](TypedChange[K, V]):
+    """A `TypedChange` of the `kind` `deleted` or `expired`. Its `value` is `None`."""
+
+    kind: Literal["deleted", "expired"]
+    """Why the key is gone."""
+
+    @property
+    def value(self) -> None:
+        """A key that is gone has no value."""
+        return None
+
+
 @dataclass(frozen=True)
 class TypedChanges[K: Key, V]:
     """A batch of a typed map's watch: all changes up to one revision since the last batch."""
@@ -50,7 +76,7 @@ class TypedChanges[K: Key, V]:
 
     That holds for the first batch, and if the servers have discarded changes that the watch needs.
     """
-    changes: list[TypedChange[K, V]]
+    changes: list[TypedPut[K, V] | TypedRemoval[K, V]]
     """The changes, in order."""
     revision: int
     """Nothing is missing up to this revision. Pass it as `after` to continue in another watch."""
@@ -59,7 +85,7 @@ class TypedChanges[K: Key, V]:
 
 
 def _typed[K: Key, V](changes: Changes, coding: Coding[K, V]) -> TypedChanges[K, V]:
-    typed = [TypedChange(change, coding) for change in changes.changes]
+    typed = [TypedPut(change, coding) if change.entry else TypedRemoval(change, coding) for change in changes.changes]
     return TypedChanges(changes.reset, typed, changes.revision, changes.time_ms)
 
 
