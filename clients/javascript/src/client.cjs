@@ -267,7 +267,8 @@ class Client {
    * Without a `codec`, values are stored as JSON, and one that would not come back unchanged causes an error:
    *
    * - A write refuses `undefined` as the value or in an array, `NaN`, `Infinity`, a `bigint`, a function, half of a surrogate pair, and an
-   *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` as ISO text if `parse` turns that text back into a `Date`.
+   *   instance of a class, such as `Map` or `Buffer`. It stores a `Date` or a value of `Temporal` as ISO text if `parse` turns that text back
+   *   into the same type.
    * - A read refuses an integer beyond `Number.MAX_SAFE_INTEGER`, and a write refuses one from `JSON.rawJSON`.
    *
    * `null` is a value. A property that is `undefined` is left out, `-0` is stored as `0`, and a number beyond the safe integers is stored in

@@ -19,11 +19,18 @@ const isUnsafeInteger = (token) => /^-?\d+$/.test(token) && !Number.isSafeIntege
 /** Whether a read would round this number, or make it infinite. @param {string} token */
 const isTooLarge = (token) => isUnsafeInteger(token) || Math.abs(Number(token)) === Infinity;
 
+/** The name of its class, if it is a `Date` or a value of `Temporal`. @param {any} value @returns {string | undefined} */
+function timeTypeOf(value) {
+  if (isDate(value)) return "Date";
+  const tag = value?.[Symbol.toStringTag];
+  return typeof tag === "string" && tag.startsWith("Temporal.") && typeof value.toJSON === "function" ? tag : undefined;
+}
+
 /**
  * The first part of a value that would not come back from JSON as it is.
  * @param {any} value
  * @param {(string | number)[]} path to the value. If there is a flaw, it ends as the path to that.
- * @param {string[] | undefined} dates collects the paths of dates. Without it, a date is a flaw.
+ * @param {string[] | undefined} dates collects the types and paths of dates and times. Without it, each is a flaw.
  * @returns {string | undefined}
  */
 function flawIn(value, path, dates) {
@@ -33,9 +40,10 @@ function flawIn(value, path, dates) {
   if (JSON.isRawJSON(value) && isTooLarge(value.rawJSON)) return "a raw number beyond the safe integers";
   const isArray = Array.isArray(value);
   if (!isArray && (typeof value !== "object" || !isPlain(value))) {
-    if (!isDate(value)) return kindOf(value);
-    if (Number.isNaN(value.getTime())) return "an invalid Date";
-    return dates?.push(JSON.stringify(path)) ? undefined : "a Date";
+    const type = timeTypeOf(value);
+    if (!type) return kindOf(value);
+    if (isDate(value) && Number.isNaN(value.getTime())) return "an invalid Date";
+    return dates?.push(JSON.stringify([type, path])) ? undefined : `a ${type}`;
   }
   if (path.length > DEPTH_MAX) throw new TypeError(`it contains itself, or has more than ${DEPTH_MAX} levels`);
   for (const name of isArray ? value.keys() : Object.keys(value)) {
@@ -48,16 +56,22 @@ function flawIn(value, path, dates) {
   return undefined;
 }
 
-/** The JSON of a value. With `dates`, it may have dates: they become ISO text, and their paths are added. @param {unknown} value @param {string[]} [dates] */
+/** @param {string} flaw */
+function adviceFor(flaw) {
+  const parse = `pass a parse function that turns its ISO text back into ${flaw}`;
+  if (flaw === "a Date") return `${parse}, such as z.coerce.date()`;
+  if (flaw.startsWith("a Temporal.")) return `${parse}, such as ${flaw.slice(2)}.from`;
+  return /bigint|raw number/.test(flaw) ? "convert it to a string" : "convert it";
+}
+
+/** The JSON of a value. With `dates`, it may have dates and times: they become ISO text, and are added there. @param {unknown} value @param {string[]} [dates] */
 function exactText(value, dates) {
   /** @type {(string | number)[]} */
   const path = [];
   const flaw = flawIn(value, path, dates);
   if (flaw) {
     const place = path.map((name) => (typeof name === "number" ? `[${name}]` : `.${name}`)).join("");
-    const other = /bigint|raw number/.test(flaw) ? "convert it to a string" : "convert it";
-    const advice = flaw === "a Date" ? "pass a parse function that turns its ISO text back into a Date, such as z.coerce.date()" : other;
-    throw new TypeError(`JSON cannot hold ${flaw}${place && ` (at value${place})`}: ${advice}, or use a codec`);
+    throw new TypeError(`JSON cannot hold ${flaw}${place && ` (at value${place})`}: ${adviceFor(flaw)}, or use a codec`);
   }
   const text = JSON.stringify(value);
   // The digits of such a number are rounded. With an exponent, other languages do not take them for an exact integer.

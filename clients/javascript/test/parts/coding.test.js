@@ -104,6 +104,35 @@ test("a date is stored only if parse makes a date of its text", () => {
   assert.throws(() => encode(only(Boolean, toDate), new Date(NaN)), /an invalid Date/);
 });
 
+test("a value of Temporal is stored only if parse makes the same type of its text", () => {
+  const texts = {
+    Instant: "2027-01-05T10:00:00.123456789Z",
+    ZonedDateTime: "2027-01-05T10:00:00+01:00[Europe/Berlin]",
+    PlainDate: "2027-01-05",
+    PlainTime: "10:00:00",
+    PlainDateTime: "2027-01-05T10:00:00",
+    PlainYearMonth: "2027-01",
+    PlainMonthDay: "01-05",
+    Duration: "P1DT2H",
+  };
+  for (const [type, text] of Object.entries(texts)) {
+    const { from } = Temporal[type];
+    for (const parse of [from, (given) => (typeof given === "string" ? from(given) : assert.fail("not text"))]) {
+      const coding = new Coding("m", { parse });
+      assert.equal(`${coding.encodeValue("k", from(text))}`, `"${text}"`);
+      assert.ok(decode(`"${text}"`, coding) instanceof Temporal[type]);
+    }
+    for (const coding of [json, new Coding("m", { parse: (given) => given })]) {
+      assert.throws(() => coding.encodeValue("k", from(text)), new RegExp(`cannot hold a Temporal.${type}: pass a parse`));
+    }
+  }
+  const toDay = new Coding("m", { parse: (given) => (typeof given === "string" ? Temporal.PlainDate.from(given) : given) });
+  assert.throws(() => toDay.encodeValue("k", Temporal.PlainDateTime.from("2027-01-05T00:00")), TypeError);
+  const parse = ({ day, at }) => ({ day: Temporal.PlainDate.from(day), at: Temporal.Instant.from(at) });
+  const stored = (day) => `{"day":"${day}","at":"2027-01-05T10:00:00+01:00","x":1}`;
+  assert.equal(updated({ parse }, stored("2027-01-05"), (value) => ({ ...value, day: value.day.add({ days: 1 }) })), stored("2027-01-06"));
+});
+
 test("unknown fields are kept or refused as in the other languages", () => {
   for (const { name, written, ...values } of shared("kept-fields").cases) {
     const [stored, before, after] = [values.stored, values.before, values.after].map((value) => Buffer.from(JSON.stringify(value)));

@@ -18,7 +18,7 @@ export type TypedOptions<V> = {
     /**
      * Checks each value that is read or written. It returns the value, or throws. A write stores its result,
      * so a field that it strips is not stored, and a default is. If that result cannot be stored, or would be read back as another value, the
-     * write stores the value as you gave it. So convert values other than dates in a `codec`.
+     * write stores the value as you gave it. So convert values other than those of `Date` and `Temporal` in a `codec`.
      */
     parse?: (value: unknown) => V;
     /**
