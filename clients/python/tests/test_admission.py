@@ -43,7 +43,8 @@ def test_calls_that_wait_share_a_timer(monkeypatch: pytest.MonkeyPatch) -> None:
             await asyncio.sleep(0)
             started = len(timers)
             await cancel(calls)
-        assert started <= CALLS_MAX
+        # One for each call that runs, and one for all that wait.
+        assert started <= CALLS_MAX + 1
 
     with MockServer(Get=SILENT) as server:
         asyncio.run(main(server.address))
