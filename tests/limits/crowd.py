@@ -89,6 +89,9 @@ class Crowd:
             self._wires.pop().reset()
         self.held, self.refusal = 0, ""
 
+    async def is_gone(self) -> bool:
+        return not await self._blocked()
+
     async def _blocked(self) -> int:
         return int(re.findall(rb"blocked_clients:(\d+)", await self._stage.operator.call("INFO", "clients"))[0])
 

@@ -150,7 +150,8 @@ async def _read(arguments: str, name: str, shape: Shape, sizes: list[int], stage
 async def _import(formats: list[str], sizes: list[int], stage: Stage) -> None:
     for format in formats:
         for name, shape in _FORMATS[format].items():
-            await _read(f"import --restart --format={format} FILE", f"{format}, {name}", shape, sizes, stage)
+            merge = "--merge" if format in ("redis-dump", "rdb") else ""
+            await _read(f"import --restart {merge} --format={format} FILE", f"{format}, {name}", shape, sizes, stage)
 
 
 def trials(program: Path) -> Iterator[Trial]:

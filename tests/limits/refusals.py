@@ -15,7 +15,7 @@ from .turnover import Keys, long_keys, store_scanned_keys
 
 RULE = "refusal"
 #: Libraries compare these texts, so they cannot name the limit.
-_FIXED_TEXTS = re.compile("ERR max number of clients reached|etcdserver: [a-z: ]+")
+_FIXED_TEXTS = re.compile("ERR max number of clients reached|there is no connection available|etcdserver: [a-z: ]+")
 
 
 async def _expect_named(stage: Stage, name: str, error: str) -> None:
@@ -50,6 +50,7 @@ async def _crowd(name: str, kind: Kind, stage: Stage) -> None:
                 stage.expect(not others.refusal, f"another address is refused: {others.refusal}")
         held, stage.note = crowd.held, f"refused after {crowd}"
         crowd.leave()
+        stage.expect(await becomes_true(crowd.is_gone), "clients that have left still count as blocked")
         await _expect_remedy(stage, "the others have closed their connections", partial(crowd.must_hold, 1))
         if name in stage.settings:
             crowd.leave()
