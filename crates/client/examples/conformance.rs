@@ -298,7 +298,10 @@ async fn range<V: Serialize + 'static>(
     step: &Step,
 ) -> Result<(Json, Option<V>), MapError> {
     let Options { start, end, after, prefix, reverse, limit } = step.options.clone();
-    let mut scan = scan.range(start..end.unwrap_or("~".to_owned())).after(after).prefix(prefix);
+    let mut scan = scan.range(start..end.unwrap_or("~".to_owned())).prefix(prefix);
+    if !after.is_empty() {
+        scan = scan.after(after);
+    }
     if reverse {
         scan = scan.reverse();
     }

@@ -32,6 +32,8 @@ pub struct Scan<K, V> {
     /// 0: none.
     limit: u32,
     is_reversed: bool,
+    /// Whether the range begins [after](Self::after) a key.
+    is_paged: bool,
     resumes: bool,
     transaction: Option<Transaction>,
 }
@@ -70,6 +72,7 @@ impl<K: Key, V: 'static> Map<K, V> {
             range: Some(StoredRange::default()),
             limit: 0,
             is_reversed: false,
+            is_paged: false,
             resumes: false,
             transaction: None,
         }
@@ -124,9 +127,10 @@ impl<K: Key, V: 'static> Scan<K, V> {
         self.within(StoredRange::of(&range))
     }
 
-    /// Selects only the keys after this one, for paging.
+    /// Selects only the keys after this one, for paging. It is refused with [`Self::reverse`]: pass the last key as the
+    /// end of a [`Self::range`] instead.
     pub fn after(self, key: impl AsKey<K>) -> Self {
-        self.range((Bound::Excluded(key), Bound::Unbounded))
+        Self { is_paged: true, ..self }.range((Bound::Excluded(key), Bound::Unbounded))
     }
 
     /// Returns the entries in descending key order.
@@ -156,6 +160,7 @@ impl<K: Key, V: 'static> Scan<K, V> {
 
     /// Returns the number of keys, of any type. The server counts them.
     pub async fn count(self) -> Result<usize, MapError> {
+        self.check_paging()?;
         let Some(range) = self.range.clone() else { return Ok(0) };
         if let Some(transaction) = self.transaction.clone() {
             return transaction.count(self.map.client.clone(), self.query(range, true)?).await;
@@ -165,6 +170,16 @@ impl<K: Key, V: 'static> Scan<K, V> {
 
     pub(super) fn in_transaction(self, transaction: Transaction) -> Self {
         Self { transaction: Some(transaction), ..self }
+    }
+
+    /// In reverse order, the keys after the last one of a page are the first page again.
+    fn check_paging(&self) -> Result<(), MapError> {
+        if self.is_paged && self.is_reversed {
+            return Err(invalid(
+                "`after` does not page in reverse order: use `range(..last_key)`".to_owned(),
+            ));
+        }
+        Ok(())
     }
 
     fn query(&self, range: StoredRange, keys_only: bool) -> Result<Query, MapError> {
@@ -183,6 +198,7 @@ impl<K: Key, V: 'static> Scan<K, V> {
     ///
     /// Outside of a transaction, a range of all keys is refused: use [`Map::clear`].
     pub async fn remove(self) -> Result<usize, MapError> {
+        self.check_paging()?;
         let Some(range) = self.range.clone() else { return Ok(0) };
         let has_all_keys = range == StoredRange::default() && self.limit == 0;
         if let Some(transaction) = self.transaction.clone() {
@@ -249,6 +265,9 @@ impl<K: Key, V: 'static> Scan<K, V> {
         keys_only: bool,
         decode: fn(&Map<K, V>, &Entry) -> Result<T, MapError>,
     ) -> Iter<T> {
+        if let Err(error) = self.check_paging() {
+            return Iter(stream::iter([error]).map(Err).boxed());
+        }
         let map = self.map.clone();
         if let (Some(transaction), Some(range)) = (self.transaction.clone(), self.range.clone()) {
             let query = match self.query(range, keys_only) {

@@ -82,6 +82,8 @@ async fn many_keys_are_inserted_and_a_range_is_paged_and_removed() {
         numbers.insert_many(BTreeMap::<i32, i32>::new()).await.unwrap();
         assert!(matches!(numbers.ttl(0).await.unwrap(), Ttl::Left(_)));
         assert_eq!(all(numbers.scan().after(-1).limit(2).iter()).await, [(0, 7), (1, 1)]);
+        let backwards = numbers.scan().after(-1).reverse().keys().try_next().await.unwrap_err();
+        assert!(backwards.to_string().contains("range(..last_key)"), "{backwards}");
         let removal = tokio::spawn(numbers.scan().range(0..998).remove());
         assert_eq!(removal.await.unwrap().unwrap(), 998);
         assert_eq!(numbers.scan().range(5..5).remove().await.unwrap(), 0);
