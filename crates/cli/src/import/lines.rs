@@ -60,6 +60,8 @@ enum Reason {
     Read(#[from] io::Error),
     #[error("longer than {LINE_BYTES_MAX} bytes")]
     TooLong,
+    #[error("too many keys to find the repeated ones in memory: split the file, or import with more memory")]
+    TooManyKeys,
     #[error("no tab between key and value")]
     NoTab,
     #[error("the key is empty")]
@@ -80,6 +82,10 @@ enum Reason {
 }
 
 impl LineError {
+    pub(crate) fn too_many_keys(number: u64) -> Self {
+        Self { number, reason: Reason::TooManyKeys }
+    }
+
     /// Whether the content of the file is invalid. Otherwise it could not be read.
     pub(crate) fn is_malformed(&self) -> bool {
         !matches!(self.reason, Reason::Read(_))

@@ -15,8 +15,16 @@ pub(super) struct Budget {
 
 impl Budget {
     /// For files, which the command line reads and writes.
-    pub(super) const UNLIMITED: Self =
-        Self { bytes_max: usize::MAX, spent_bytes: 0, claimed_bytes: usize::MAX };
+    pub(super) const UNLIMITED: Self = Self::for_file(usize::MAX);
+
+    /// It claims no working memory.
+    pub(super) const fn for_file(bytes_max: usize) -> Self {
+        Self { bytes_max, spent_bytes: 0, claimed_bytes: usize::MAX }
+    }
+
+    pub(super) fn left_bytes(&self) -> usize {
+        self.bytes_max - self.spent_bytes
+    }
 
     /// For what a command decodes or replies. The bytes also come from the working memory.
     pub(super) fn of_bytes(bytes_max: usize) -> Self {

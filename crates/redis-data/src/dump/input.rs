@@ -19,7 +19,7 @@ const COMPRESSION_FACTOR_MAX: usize = 88;
 pub(super) struct Input<R> {
     pub(super) source: R,
     /// For all that is decoded, even if it is freed again.
-    budget: Budget,
+    pub(super) budget: Budget,
     /// What was skipped besides whole keys, in the plural, and how often.
     pub(super) skipped: BTreeMap<&'static str, u64>,
 }
@@ -101,7 +101,9 @@ impl<R: BufRead> Input<R> {
 
     fn bytes(&mut self, size: u64) -> Result<Vec<u8>> {
         let mut bytes = reserve(size);
-        let read = self.source.by_ref().take(size).read_to_end(&mut bytes)?;
+        // One byte more shows whether the size is true.
+        let allowed = size.min(self.budget.left_bytes().saturating_add(1) as u64);
+        let read = self.source.by_ref().take(allowed).read_to_end(&mut bytes)?;
         self.budget.spend(read)?;
         if read as u64 == size { Ok(bytes) } else { Err(DumpError::Truncated) }
     }

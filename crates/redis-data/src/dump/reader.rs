@@ -63,6 +63,7 @@ pub struct Reader<R: BufRead> {
     version: u16,
     database: u64,
     templates: Templates,
+    key_bytes_max: usize,
     is_done: bool,
 }
 
@@ -75,7 +76,21 @@ impl<R: BufRead> Reader<R> {
             head => head?,
         };
         let (server, version) = header(&head).ok_or(DumpError::NotADump)?;
-        Ok(Self { input, server, version, database: 0, templates: Templates::default(), is_done: false })
+        Ok(Self {
+            input,
+            server,
+            version,
+            database: 0,
+            templates: Templates::default(),
+            key_bytes_max: usize::MAX,
+            is_done: false,
+        })
+    }
+
+    /// Fails at a key that takes more than about this much memory.
+    #[must_use]
+    pub fn with_key_limit(self, key_bytes_max: usize) -> Self {
+        Self { key_bytes_max, ..self }
     }
 
     /// What was skipped so far without an [`Item`], in the plural, and how often.
@@ -87,6 +102,7 @@ impl<R: BufRead> Reader<R> {
         let mut expires_at_ms = None;
         loop {
             let input = &mut self.input;
+            input.budget = Budget::for_file(self.key_bytes_max);
             match (input.byte()?, self.server) {
                 (255, _) => return Ok(None),
                 (254, _) => self.database = input.number()?,

@@ -107,11 +107,14 @@ impl Table {
             .flexible(true)
             .from_reader(input);
         let (mut last, mut is_first) = (1, !self.has_header);
-        for row in rows.records() {
+        let mut row = StringRecord::new();
+        loop {
             // If a line ends with CRLF, the CSV reader counts the line feed as part of the next row.
             let line_offset = self.skipped as u64 + u64::from(self.has_crlf && !is_first);
             is_first = false;
-            let row = row.map_err(|error| invalid_text(error, line_offset))?;
+            if !rows.read_record(&mut row).map_err(|error| invalid_text(error, line_offset))? {
+                break;
+            }
             if row.len() == 1 && row[0].as_bytes() == END_OF_FILE {
                 return Ok(());
             }

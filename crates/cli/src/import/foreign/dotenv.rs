@@ -3,10 +3,8 @@
 
 use std::io::{BufRead, Write};
 
-use serde_json::json;
-
 use super::error::{ForeignError, NOT_UTF8};
-use crate::import::numbered_lines::NumberedLines;
+use crate::import::numbered_lines::{NumberedLines, text_entry};
 use crate::io::text::read_line;
 
 /// What separates the words of a shell.
@@ -84,12 +82,15 @@ pub(super) fn convert(
             None => unescaped(without_comment(value), false),
             Some(quote) => {
                 let mut quoted = value.trim_start()[1..].to_owned();
+                // An escape ends with its line, so only the last line must be searched.
+                let mut searched = 0;
                 let end = loop {
-                    if let Some(end) = closing(&quoted, quote) {
-                        break end;
+                    if let Some(end) = closing(&quoted[searched..], quote) {
+                        break searched + end;
                     }
                     let (_, more) = next()?.ok_or_else(|| invalid("a quote is not closed"))?;
-                    quoted = format!("{quoted}\n{more}");
+                    searched = quoted.len() + 1;
+                    quoted.extend(["\n", &more]);
                 };
                 let rest = quoted[end + 1..].trim();
                 if !rest.is_empty() && !rest.starts_with('#') {
@@ -104,7 +105,7 @@ pub(super) fn convert(
                 "{variable} may stand for a variable: write its value, or put the text in single quotes"
             ))
         })?;
-        output.write(number, &json!({ "key": name, "value": value }))?;
+        output.write(number, &text_entry(name, value))?;
     }
     Ok(())
 }

@@ -1,19 +1,24 @@
 //! JSON documents: exports of etcd and Consul, arrays of entries, and objects of names and values.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{BufRead, Read, Write};
+use std::marker::PhantomData;
 
 use serde::Deserialize;
-use serde::de::{DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde::de::{
+    DeserializeOwned, DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor,
+};
 use serde_json::value::RawValue;
-use serde_json::{Map, Value, json};
+use serde_json::{Map, Value};
 
 use super::error::ForeignError;
-use crate::import::numbered_lines::NumberedLines;
+use crate::import::numbered_lines::{NumberedLines, text_entry};
 
 /// The maximum size of an object of names and values, which is read into memory.
 const OBJECT_BYTES_MAX: u64 = 96 << 20;
+
+type Object = Map<String, Value>;
 
 /// The names of the fields of the first object in a text, which may be cut off.
 pub(crate) fn names(text: &[u8]) -> Vec<String> {
@@ -58,10 +63,10 @@ pub(super) fn of_etcd(
     output: &mut NumberedLines<impl Write>,
 ) -> Result<(), ForeignError> {
     let mut has_leases = false;
-    of_array(input, output, |mut entry| {
+    of_array(input, output, |mut entry: Object| {
         has_leases |= entry.get("lease").is_some_and(|lease| lease != 0);
         let mut take = |name| entry.remove(name).unwrap_or_else(|| "".into());
-        Ok(json!({ "key_base64": take("key"), "value_base64": take("value") }))
+        Ok(Value::from_iter([("key_base64", take("key")), ("value_base64", take("value"))]))
     })?;
     output.missing.extend(has_leases.then_some(
         "some keys have a lease in etcd, whose end is not in its output: here they do not expire; --from-etcd keeps leases",
@@ -75,14 +80,14 @@ pub(super) fn of_consul(
     output: &mut NumberedLines<impl Write>,
 ) -> Result<(), ForeignError> {
     let (mut has_session, mut has_flags) = (false, false);
-    of_array(input, output, |entry| {
+    of_array(input, output, |entry: Object| {
         let mut entry: Map<_, _> =
             entry.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
         has_session |= entry.get("session").is_some_and(|id| id.as_str().is_some_and(|id| !id.is_empty()));
         has_flags |= entry.get("flags").is_some_and(|flags| flags != 0);
         let key = entry.remove("key").ok_or("an entry has no key")?;
         let value = entry.remove("value").filter(|value| !value.is_null()).unwrap_or_else(|| "".into());
-        Ok(json!({ "key": key, "value_base64": value }))
+        Ok(Value::from_iter([("key", key), ("value_base64", value)]))
     })?;
     output.missing.extend(has_session.then_some(
         "some keys are held by a session in Consul: here they are ordinary keys, and do not expire",
@@ -99,7 +104,7 @@ pub(super) fn of_entries(
     if input.fill_buf()?.trim_ascii_start().starts_with(b"[") {
         return of_array(input, output, |entry| Ok(Value::Object(entry)));
     }
-    for entry in serde_json::Deserializer::from_reader(input).into_iter::<Map<String, Value>>() {
+    for entry in serde_json::Deserializer::from_reader(input).into_iter::<Object>() {
         output.write(0, &Value::Object(entry?))?;
     }
     Ok(())
@@ -107,24 +112,25 @@ pub(super) fn of_entries(
 
 /// Converts the entries of an array, or of the field `kvs` of an object. Streams them, because the document may not fit
 /// into memory.
-fn of_array(
+fn of_array<E: DeserializeOwned>(
     input: impl BufRead,
     output: &mut NumberedLines<impl Write>,
-    mut convert: impl FnMut(Map<String, Value>) -> Result<Value, &'static str>,
+    mut convert: impl FnMut(E) -> Result<Value, String>,
 ) -> Result<(), ForeignError> {
     let mut document = serde_json::Deserializer::from_reader(input);
-    Entries { output, convert: &mut convert }.deserialize(&mut document)?;
+    Entries { output, convert: &mut convert, entry: PhantomData }.deserialize(&mut document)?;
     Ok(document.end()?)
 }
 
-struct Entries<'a, W, F> {
+struct Entries<'a, W, F, E> {
     output: &'a mut NumberedLines<W>,
     convert: &'a mut F,
+    entry: PhantomData<E>,
 }
 
-impl<'de, W: Write, F> DeserializeSeed<'de> for Entries<'_, W, F>
+impl<'de, W: Write, F, E: DeserializeOwned> DeserializeSeed<'de> for Entries<'_, W, F, E>
 where
-    F: FnMut(Map<String, Value>) -> Result<Value, &'static str>,
+    F: FnMut(E) -> Result<Value, String>,
 {
     type Value = ();
 
@@ -133,9 +139,9 @@ where
     }
 }
 
-impl<'de, W: Write, F> Visitor<'de> for Entries<'_, W, F>
+impl<'de, W: Write, F, E: DeserializeOwned> Visitor<'de> for Entries<'_, W, F, E>
 where
-    F: FnMut(Map<String, Value>) -> Result<Value, &'static str>,
+    F: FnMut(E) -> Result<Value, String>,
 {
     type Value = ();
 
@@ -144,7 +150,7 @@ where
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
-        while let Some(entry) = entries.next_element::<Map<String, Value>>()? {
+        while let Some(entry) = entries.next_element()? {
             let entry = (self.convert)(entry).map_err(A::Error::custom)?;
             self.output.write(0, &entry).map_err(A::Error::custom)?;
         }
@@ -152,10 +158,12 @@ where
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<(), A::Error> {
-        let Self { output, convert } = self;
+        let Self { output, convert, entry } = self;
         while let Some(name) = fields.next_key::<String>()? {
             match &name[..] {
-                "kvs" => fields.next_value_seed(Entries { output: &mut *output, convert: &mut *convert })?,
+                "kvs" => {
+                    fields.next_value_seed(Entries { output: &mut *output, convert: &mut *convert, entry })?
+                }
                 "more" => {
                     if fields.next_value::<Value>()? == true {
                         output
@@ -176,21 +184,21 @@ pub(super) fn of_typed_entries(
     output: &mut NumberedLines<impl Write>,
 ) -> Result<(), ForeignError> {
     type Fields = BTreeMap<String, Box<RawValue>>;
-    let mut write = |fields: Fields| {
+    let convert = |fields: Fields| {
         let field = |(name, written): (String, Box<RawValue>)| {
             let is_number = written.get().starts_with(|first: char| first == '-' || first.is_ascii_digit());
             let stays = name == "value" || (name == "key" && is_number);
             Ok((name, if stays { written.get().into() } else { serde_json::from_str(written.get())? }))
         };
-        let entry = fields.into_iter().map(field).collect::<Result<_, ForeignError>>()?;
-        Ok(output.write(0, &Value::Object(entry))?)
+        fields.into_iter().map(field).collect::<serde_json::Result<_>>().map(Value::Object)
     };
     if input.fill_buf()?.trim_ascii_start().starts_with(b"[") {
-        return serde_json::from_slice::<Vec<Fields>>(&whole_document(input)?)?
-            .into_iter()
-            .try_for_each(write);
+        return of_array(input, output, |fields| convert(fields).map_err(|error| error.to_string()));
     }
-    serde_json::Deserializer::from_reader(input).into_iter().try_for_each(|fields| write(fields?))
+    for fields in serde_json::Deserializer::from_reader(input).into_iter() {
+        output.write(0, &convert(fields?)?)?;
+    }
+    Ok(())
 }
 
 fn whole_document(input: impl Read) -> Result<Vec<u8>, ForeignError> {
@@ -213,33 +221,37 @@ pub(super) fn of_object(
 ) -> Result<(), ForeignError> {
     let text = whole_document(input)?;
     // Parse the whole text first, so that a syntax error reports its position in the file.
-    serde_json::from_slice::<HashMap<String, IgnoredAny>>(&text)?;
+    serde_json::from_slice::<IgnoredAny>(&text)?;
     let mut fields = Fields { text: &text, at: 0 };
     let (mut has_nested, mut has_text) = (false, false);
-    fields.skip(b'{');
+    if !fields.skip(b'{') {
+        return Err(serde_json::Error::custom("an object of names and values must begin with {").into());
+    }
     let (mut number, mut counted_to) = (1, 0);
     while !fields.skip(b'}') {
         number += text[counted_to..fields.at].iter().filter(|byte| **byte == b'\n').count() as u64;
         counted_to = fields.at;
-        let name: String = fields.next()?.1;
+        let name: String = fields.next()?;
         fields.skip(b':');
-        let (written, value) = fields.next::<Value>()?;
-        let value = match value {
-            _ if keeps_types => String::from_utf8_lossy(written.trim_ascii()).into_owned(),
-            Value::Null => {
+        let written = fields.next::<&RawValue>()?.get();
+        let value = match written.as_bytes()[0] {
+            _ if keeps_types => written.to_owned(),
+            b'n' => {
                 let reason = format!("{name:?} is null: remove it, or use \"\" for an empty value");
                 return Err(ForeignError::Line(number, reason));
             }
-            Value::String(text) => {
+            b'"' => {
                 has_text = true;
-                text
+                serde_json::from_str(written).map_err(|error| {
+                    ForeignError::Line(number, format!("in the text of {name:?}: {error}"))
+                })?
             }
-            value => {
-                has_nested |= value.is_object() || value.is_array();
-                String::from_utf8_lossy(written.trim_ascii()).into_owned()
+            first => {
+                has_nested |= matches!(first, b'{' | b'[');
+                written.to_owned()
             }
         };
-        output.write(number, &json!({ "key": name, "value": value }))?;
+        output.write(number, &text_entry(&name, value))?;
         fields.skip(b',');
     }
     if has_text {
@@ -253,7 +265,7 @@ pub(super) fn of_object(
     Ok(())
 }
 
-/// Reads the fields of an object with their source text, because `Value` rounds numbers.
+/// Reads the fields of an object one by one, so that their positions are known.
 struct Fields<'a> {
     text: &'a [u8],
     at: usize,
@@ -268,13 +280,10 @@ impl<'a> Fields<'a> {
         is_there
     }
 
-    /// The source text of the next value, and the value.
-    fn next<T: Deserialize<'a>>(&mut self) -> Result<(&'a [u8], T), ForeignError> {
-        let rest = &self.text[self.at..];
-        let mut values = serde_json::Deserializer::from_slice(rest).into_iter();
+    fn next<T: Deserialize<'a>>(&mut self) -> Result<T, ForeignError> {
+        let mut values = serde_json::Deserializer::from_slice(&self.text[self.at..]).into_iter();
         let value = values.next().ok_or_else(|| serde_json::Error::custom("a value is missing"))??;
-        let written = &rest[..values.byte_offset()];
-        self.at += written.len();
-        Ok((written, value))
+        self.at += values.byte_offset();
+        Ok(value)
     }
 }

@@ -3,22 +3,27 @@
 
 pub(super) mod csv;
 pub(super) mod dotenv;
+mod entry_limit;
 pub(super) mod error;
 pub(super) mod json;
 mod padding;
 pub(super) mod rdb;
 pub(super) mod redis;
 
-use std::io::{BufRead, Write};
+use std::io::{BufRead, BufReader, Write};
 
 use raftmap_node::text;
 
 use self::csv::Table;
+use self::entry_limit::EntryLimit;
 use self::error::ForeignError;
 use super::input_format::InputFormat;
 use super::left_out::LeftOut;
 use super::numbered_lines::{NumberedLines, entry};
 use crate::io::text::read_line;
+
+/// The most that a `serde_json::Value` takes for an item.
+const JSON_ITEM_BYTES: usize = 512;
 
 /// How to convert a file.
 pub(super) struct Conversion<'a> {
@@ -42,20 +47,10 @@ impl Conversion<'_> {
         let mark = start.len() - text::strip_bom(start).len();
         input.consume(mark);
         let mut output = NumberedLines::new(output);
-        let lines = &mut output;
-        let is_object = text::strip_bom(self.head).trim_ascii_start().starts_with(b"{");
-        match self.format {
-            InputFormat::Csv => Table::find(self.head)?.convert(input, lines)?,
-            InputFormat::Sheet => Table::find_tabs(self.head).convert(input, lines)?,
-            InputFormat::Env => dotenv::convert(input, lines)?,
-            InputFormat::Redis => redis::convert_csv(input, lines)?,
-            InputFormat::RedisDump | InputFormat::Rdb => unreachable!("dumps have several databases"),
-            InputFormat::Etcd if !is_object => of_etcd_lines(input, lines)?,
-            InputFormat::Etcd => json::of_etcd(input, lines)?,
-            InputFormat::Consul => json::of_consul(input, lines)?,
-            InputFormat::Json => json::of_object(input, self.keeps_types, lines)?,
-            InputFormat::Jsonl if self.keeps_types => json::of_typed_entries(input, lines)?,
-            InputFormat::Jsonl | InputFormat::Tsv => json::of_entries(input, lines)?,
+        let mut input = BufReader::new(EntryLimit::new(input, self.item_bytes(), &output.has_written));
+        if let Err(error) = self.convert(&mut input, &mut output) {
+            let too_large = input.get_mut().check().err();
+            return Err(too_large.map_or(error, |reason| ForeignError::Line(output.number, reason)));
         }
         // The map's own exports can consist of keys without values.
         let is_own = matches!(self.format, InputFormat::Jsonl | InputFormat::Tsv);
@@ -65,6 +60,37 @@ impl Conversion<'_> {
         let mut left_out = LeftOut::default();
         output.missing.into_iter().for_each(|sentence| left_out.describe(sentence));
         Ok(left_out)
+    }
+
+    fn convert(
+        &self,
+        input: impl BufRead,
+        lines: &mut NumberedLines<impl Write>,
+    ) -> Result<(), ForeignError> {
+        let is_object = text::strip_bom(self.head).trim_ascii_start().starts_with(b"{");
+        match self.format {
+            InputFormat::Csv => Table::find(self.head)?.convert(input, lines),
+            InputFormat::Sheet => Table::find_tabs(self.head).convert(input, lines),
+            InputFormat::Env => dotenv::convert(input, lines),
+            InputFormat::Redis => redis::convert_csv(input, lines),
+            InputFormat::RedisDump | InputFormat::Rdb => unreachable!("dumps have several databases"),
+            InputFormat::Etcd if !is_object => of_etcd_lines(input, lines),
+            InputFormat::Etcd => json::of_etcd(input, lines),
+            InputFormat::Consul => json::of_consul(input, lines),
+            InputFormat::Json => json::of_object(input, self.keeps_types, lines),
+            InputFormat::Jsonl if self.keeps_types => json::of_typed_entries(input, lines),
+            InputFormat::Jsonl | InputFormat::Tsv => json::of_entries(input, lines),
+        }
+    }
+
+    /// The most memory that the parser needs for a field or element, besides its text.
+    fn item_bytes(&self) -> usize {
+        match self.format {
+            InputFormat::Env | InputFormat::Json => 0,
+            InputFormat::Csv | InputFormat::Sheet => 16,
+            InputFormat::Redis => 64,
+            _ => JSON_ITEM_BYTES,
+        }
     }
 }
 

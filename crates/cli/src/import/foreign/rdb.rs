@@ -1,7 +1,8 @@
 //! Dump files of Redis (RDB).
 
-use std::io::{BufRead, Read};
+use std::io::{BufRead, ErrorKind, Read};
 
+use raftmap_node::memory;
 use raftmap_redis::dump::{CHECKSUM, DumpError, Item, Reader, is_dump};
 
 use super::error::ForeignError;
@@ -21,7 +22,7 @@ pub(crate) fn check(mut input: impl BufRead) -> Result<(), ForeignError> {
     let has_checksum = input.fill_buf()? >= FIRST_WITH_CHECKSUM;
     let mut checksum = CHECKSUM.digest();
     Reader::new(Hashed::new(&mut input, |bytes| checksum.update(bytes)))
-        .and_then(|mut items| items.try_for_each(|item| item.map(drop)))
+        .and_then(|items| items.with_key_limit(key_bytes_max()).try_for_each(|item| item.map(drop)))
         .map_err(unreadable)?;
     let mut rest = Vec::new();
     input.take(TAIL_BYTES).read_to_end(&mut rest)?;
@@ -45,12 +46,23 @@ pub(crate) fn check(mut input: impl BufRead) -> Result<(), ForeignError> {
     Ok(())
 }
 
+/// A key is in memory several times while it is converted.
+fn key_bytes_max() -> usize {
+    memory::limit_bytes() / 6
+}
+
 fn unreadable(error: DumpError) -> ForeignError {
-    ForeignError::Unusable(error.to_string())
+    ForeignError::Unusable(match error {
+        DumpError::Io(error) if error.kind() == ErrorKind::OutOfMemory => format!(
+            "a key takes more than {} MiB, which is a sixth of the memory: import with more memory",
+            key_bytes_max() >> 20
+        ),
+        other => other.to_string(),
+    })
 }
 
 pub(crate) fn convert(input: impl BufRead, copy: &mut RedisCopy) -> Result<(), ForeignError> {
-    let mut reader = Reader::new(input).map_err(unreadable)?;
+    let mut reader = Reader::new(input).map_err(unreadable)?.with_key_limit(key_bytes_max());
     for item in &mut reader {
         match item.map_err(unreadable)? {
             Item::Functions => copy.left_out.count("libraries of functions", 1),

@@ -7,6 +7,7 @@ use raftmap_redis::dump::Value as RedisValue;
 use serde::Deserialize;
 use serde_json::Value;
 
+use super::entry_limit::EntrySize;
 use super::error::ForeignError;
 use crate::import::numbered_lines::{NumberedLines, entry};
 use crate::import::redis::redis_copy::RedisCopy;
@@ -85,6 +86,9 @@ pub(super) fn redis_fields(line: &[u8]) -> Option<Vec<Vec<u8>>> {
     Some(fields)
 }
 
+/// The memory for an element of a collection while it is converted.
+const ITEM_BYTES: usize = 256;
+
 /// A key in the output of redis-dump.
 #[derive(Deserialize)]
 struct Dumped {
@@ -112,6 +116,7 @@ pub(crate) fn convert_dump(
             continue;
         }
         let invalid = |reason: String| ForeignError::Line(number, reason);
+        EntrySize::default().with(&line).check(ITEM_BYTES).map_err(invalid)?;
         let dumped: Dumped = serde_json::from_slice(raftmap_node::text::strip_bom(&line))
             .map_err(|error| invalid(format!("not a line of redis-dump: {error}")))?;
         let key = dumped.key.as_bytes();

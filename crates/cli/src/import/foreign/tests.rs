@@ -28,6 +28,19 @@ fn entries(all: &[(u64, &str, &str)]) -> Result<Vec<(u64, String, String)>, Stri
 }
 
 #[test]
+fn an_unclosed_quote_does_not_take_the_rest_of_an_endless_file() {
+    for (format, start) in [
+        (InputFormat::Csv, "key,value\ntea,12\nmilk,\""),
+        (InputFormat::Env, "TEA=12\nMILK=\""),
+        (InputFormat::Jsonl, r#"[{"key": "tea", "value": "12"}, {"key": "milk", "value": ""#),
+    ] {
+        let endless = BufReader::new(std::io::Read::chain(start.as_bytes(), std::io::repeat(b'a')));
+        let error = conversion(format, start.as_bytes()).run(endless, &mut Vec::new()).err().unwrap();
+        assert!(error.has_line() && error.to_string().ends_with("is a quote not closed?"), "{error}");
+    }
+}
+
+#[test]
 fn csv_files_of_spreadsheets_are_read() {
     let expected = entries(&[(2, "tea", "12,5"), (3, "say \"hi\"", "two\nlines"), (7, "last", "")]);
     for (text, separator) in [
@@ -231,7 +244,7 @@ fn copied(
     let lines = |source: Source| {
         (
             source.database,
-            Lines::new(std::io::BufReader::new(source.file), Format::Jsonl).map(Result::unwrap).collect(),
+            Lines::new(BufReader::new(source.file), Format::Jsonl).map(Result::unwrap).collect(),
         )
     };
     (sources.into_iter().map(lines).collect(), left_out.summary())

@@ -2,9 +2,13 @@
 
 use std::collections::HashMap;
 
+use raftmap_node::memory;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::import::lines::{Line, LineError};
+
+/// The memory for each key while the table doubles, with a margin for the rest of the program.
+const GROWING_BYTES: usize = 136;
 
 /// The number of the last line of each key, by a hash of the key. The hash has 128 bits and a random seed. So the
 /// probability of a collision among a billion keys is below 1 in 10^20, and nobody can construct keys that collide.
@@ -23,6 +27,11 @@ impl LastLines {
         let mut found = Self { seed, last: HashMap::new(), lines: 0 };
         for line in lines {
             let line = line?;
+            if found.last.len() == found.last.capacity()
+                && found.last.len() > memory::limit_bytes() / GROWING_BYTES
+            {
+                return Err(LineError::too_many_keys(line.number));
+            }
             found.lines += 1;
             found.last.insert(xxh3_128_with_seed(&line.key, seed), line.number);
         }
