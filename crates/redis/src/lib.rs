@@ -166,6 +166,8 @@ impl RedisPort {
         let server =
             Arc::new(Server::new(node, acceptor, address, is_sentinel, &limits, options.cluster_enabled));
         let (relay, mesh) = (Arc::<Relay>::default(), Arc::<Mesh>::default());
+        let sharing = Arc::clone(&mesh);
+        databases.cursors().share_by(move |advance| sharing.share_cursor(advance));
         let runner =
             Arc::new(Runner::new(bridge(Arc::clone(&server)), databases.clone(), Arc::clone(&relay), limits));
         let receipts = TaskTracker::new();

@@ -49,6 +49,12 @@ impl Node {
         self.shared.peers.status().into_iter().map(|peer| peer.id).collect()
     }
 
+    /// Whether a server is connected, and runs the same version as this one.
+    pub fn has_version_of(&self, server: NodeId) -> bool {
+        let peer = self.shared.peers.status().into_iter().find(|peer| peer.id == server);
+        peer.and_then(|peer| peer.connected).is_some_and(|info| info.version == crate::VERSION)
+    }
+
     /// Opens a link to another server.
     ///
     /// # Errors

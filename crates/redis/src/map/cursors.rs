@@ -4,8 +4,8 @@
 //! bounded. Both hold even if each call goes to another server.
 //!
 //! A scan goes from the last key to the first, so it never meets the new keys of a rising ID or time. A cursor has the
-//! hash of the next page's first key. The server that returned the cursor remembers that key. Any other server searches
-//! its keys for the hash, and restarts the scan if the key is gone.
+//! hash of the next page's first key. The server that returns the cursor remembers that key, and tells the other servers.
+//! One that has missed that searches its keys for the hash, and restarts the scan if the key is gone.
 //!
 //! The leading digit of a cursor is the *pace*, which sets the size of pages. With `COUNT 10`:
 //!
@@ -24,33 +24,28 @@
 //! 3. If keys were only overwritten, the following page reaches the goal. The next goal is then 20 keys ahead.
 //! 4. If four pages do not reach it, a writer is outrunning the scan. The pace becomes 3, and pages have 40 keys.
 //!
-//! **Each call needs a search,** because the key of the cursor is gone, or is newer than the server's last search. Each
-//! such search adds 1 to the pace.
+//! **Each call needs a search,** which forgets the goal, as when servers cannot tell each other. Each search adds 1 to
+//! the pace.
 
-use std::sync::Mutex;
+use std::sync::{Mutex, OnceLock};
 
 use bytes::Bytes;
-use indexmap::IndexMap;
 use raftmap_redis_data::source::DATABASES;
 use raftmap_state::{KeyRange, locked};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::places::{Advance, Goal, Place, Places};
 use crate::memory::work_bytes;
 
 /// A cursor has one digit for the pace, and 13 for the hash, because Lua prints no more than 14 digits.
 ///
 /// If two keys have the same hash, a server may remember or find the wrong one, and continue the scan there. With a
-/// million keys, that happens once in ten million changes of server.
+/// million keys, that happens once in ten million searches.
 const HASHES: u64 = 10_u64.pow(13);
 const PACE_MAX: u8 = 9;
-/// Up to this pace, pages keep their size. Any scan may need a search or two after a failover.
+/// Up to this pace, pages keep their size. Any scan may need a search or two after a restart.
 const FREE_PACE_MAX: u8 = 2;
 
-/// The maximum number of remembered cursors, and the maximum size of their keys.
-const CURSORS_MAX: usize = 1 << 18;
-const CURSORS_BYTES_MAX: usize = 32 << 20;
-/// A search also remembers this many of the keys that follow, so that later pages need no search.
-const FOLLOWING_MAX: usize = CURSORS_MAX / 2;
 /// The most that `COUNT` can ask for.
 const COUNT_MAX: u32 = 10_000;
 /// About the memory for a key of a page, besides its name.
@@ -72,62 +67,28 @@ pub(super) fn next_key(key: &[u8]) -> Bytes {
     Bytes::from([key, &[0]].concat())
 }
 
-/// What a server remembers with a cursor.
-#[derive(Clone, Debug, Default)]
-struct Place {
-    /// The first key of the page; `None` at the start.
-    first: Option<Bytes>,
-    /// The revision at which the scan began, or came to this server.
-    since: u64,
-    /// Set if all keys of the previous page were written after `since`.
-    goal: Option<Goal>,
-}
-
-/// A key ahead of the scan, by which it measures its progress.
-#[derive(Clone, Debug, Default)]
-struct Goal {
-    /// `None` if the next page must pick the key. An empty key stands for the end of the scan.
-    key: Option<Bytes>,
-    /// How many keys the page looks ahead to pick it.
-    distance: u32,
-    /// How many more keys the scan may read without reaching it. At 0, the pace rises.
-    keys_left: u32,
-}
-
-impl Place {
-    fn bytes(&self) -> usize {
-        self.first.iter().chain(self.goal.iter().flat_map(|goal| &goal.key)).map(Bytes::len).sum()
-    }
-}
-
-/// The places of recent cursors. A used cursor remains valid, so that a client can repeat a request whose reply was lost.
-#[derive(Default)]
-pub(crate) struct Cursors(Mutex<Places>);
+/// Tells the other servers.
+type Share = Box<dyn Fn(&Advance) + Send + Sync>;
 
 #[derive(Default)]
-struct Places {
-    /// By database and hash, oldest first.
-    by_hash: IndexMap<(usize, u64), Place>,
-    bytes: usize,
-    /// The revision of the last search, by database.
-    searched: [Option<u64>; DATABASES],
+pub(crate) struct Cursors {
+    places: Mutex<Places>,
+    share: OnceLock<Share>,
     /// The position after the page from which the last random key was chosen, by database.
-    random_positions: [Bytes; DATABASES],
-}
-
-impl Places {
-    fn add(&mut self, database: usize, hash: u64, place: Place) {
-        self.bytes += place.bytes();
-        self.bytes -= self.by_hash.insert((database, hash), place).map_or(0, |before| before.bytes());
-        if self.by_hash.len() > CURSORS_MAX || self.bytes > CURSORS_BYTES_MAX {
-            // Forget the older half at once, because removing from the front moves all other entries.
-            let forgotten = self.by_hash.len().div_ceil(2);
-            self.bytes -= self.by_hash.drain(..forgotten).map(|(_, place)| place.bytes()).sum::<usize>();
-        }
-    }
+    random_positions: Mutex<[Bytes; DATABASES]>,
 }
 
 impl Cursors {
+    /// Passes each cursor that this server returns from now on to `share`.
+    pub(crate) fn share_by(&self, share: impl Fn(&Advance) + Send + Sync + 'static) {
+        self.share.get_or_init(|| Box::new(share));
+    }
+
+    /// Remembers a cursor of any server.
+    pub(crate) fn record(&self, advance: Advance) {
+        locked(&self.places).record(advance);
+    }
+
     /// Begins the page of a cursor. `revision` is that of this server.
     ///
     /// # Errors
@@ -139,29 +100,16 @@ impl Cursors {
             return Ok(Page::new(database, 0, Place { since: revision, ..Place::default() }));
         };
         let hash = cursor % HASHES;
-        match locked(&self.0).by_hash.get(&(database, hash)) {
-            Some(place) => Ok(Page::new(database, pace, place.clone())),
-            None => Err(Search { database, pace, hash, revision, ..Search::default() }),
+        match locked(&self.places).get(database, hash) {
+            Some(place) => Ok(Page { hash, ..Page::new(database, pace, place.clone()) }),
+            None => Err(Search { database, pace, hash, revision, found: None }),
         }
-    }
-
-    /// Begins the page that a search has found, or the first one.
-    pub(super) fn page_after(&self, search: Search) -> Page {
-        let Search { database, pace, revision, found, keys, .. } = search;
-        let at = |first| Place { first, since: revision, ..Place::default() };
-        let mut places = locked(&self.0);
-        let searched = places.searched[database].replace(revision);
-        // A writer can cause this search again if the key is gone, or is too new for the last search to know it.
-        let may_recur = found.is_none_or(|written| searched.is_some_and(|searched| written > searched));
-        let page = Page::new(database, PACE_MAX.min(pace + u8::from(may_recur)), at(keys.first().cloned()));
-        keys.into_iter().for_each(|key| places.add(database, hash_of(database, &key), at(Some(key))));
-        page
     }
 
     /// The cursor of the page after this one; 0 if there is none.
     pub(super) fn after(&self, page: Page) -> u64 {
         let goal = page.next_goal();
-        let Page { database, mut pace, place, next, .. } = page;
+        let Page { database, hash: from_hash, mut pace, place, next, .. } = page;
         let Some(first) = next else { return 0 };
         let goal = goal.map(|goal| match &goal.key {
             // The scan has reached its goal.
@@ -175,46 +123,50 @@ impl Cursors {
             }
             _ => goal,
         });
-        let hash = hash_of(database, &first);
-        locked(&self.0).add(database, hash, Place { first: Some(first), since: place.since, goal });
-        u64::from(pace) * HASHES + hash
+        let to_hash = hash_of(database, &first);
+        let advance = Advance {
+            database,
+            from_hash,
+            to_hash,
+            place: Place { first: Some(first), since: place.since, goal },
+        };
+        self.share.get().inspect(|share| share(&advance));
+        self.record(advance);
+        u64::from(pace) * HASHES + to_hash
     }
 
     pub(super) fn random_position(&self, database: usize) -> Bytes {
-        locked(&self.0).random_positions[database].clone()
+        locked(&self.random_positions)[database].clone()
     }
 
     pub(super) fn set_random_position(&self, database: usize, position: Bytes) {
-        locked(&self.0).random_positions[database] = position;
+        locked(&self.random_positions)[database] = position;
     }
 }
 
 /// Looks for the key of an unknown cursor.
-#[derive(Default)]
 pub(super) struct Search {
     database: usize,
     pace: u8,
     hash: u64,
     revision: u64,
-    /// The revision of that key, once it is found.
-    found: Option<u64>,
-    /// That key, and those that follow it in the scan.
-    keys: Vec<Bytes>,
-    bytes: usize,
+    found: Option<Bytes>,
 }
 
 impl Search {
     /// Takes the next key, from the last one down. Returns whether it wants more.
-    pub(super) fn take(&mut self, key: &[u8], revision: u64) -> bool {
-        if self.found.is_none() && hash_of(self.database, key) == self.hash {
-            self.found = Some(revision);
-        }
-        if self.found.is_some() {
+    pub(super) fn take(&mut self, key: &[u8]) -> bool {
+        if hash_of(self.database, key) == self.hash {
             // Copied, so that the key does not keep its block in memory.
-            self.keys.push(Bytes::copy_from_slice(key));
-            self.bytes += key.len();
+            self.found = Some(Bytes::copy_from_slice(key));
         }
-        self.keys.len() < FOLLOWING_MAX && self.bytes < CURSORS_BYTES_MAX / 2
+        self.found.is_none()
+    }
+
+    /// Begins the page that it has found, or the first one.
+    pub(super) fn into_page(self) -> Page {
+        let place = Place { first: self.found, since: self.revision, goal: None };
+        Page::new(self.database, PACE_MAX.min(self.pace + 1), place)
     }
 }
 
@@ -222,6 +174,8 @@ impl Search {
 #[derive(Default)]
 pub(super) struct Page {
     database: usize,
+    /// That of its cursor; 0 if the cursor was not known.
+    hash: u64,
     pace: u8,
     place: Place,
     keys: u32,
@@ -314,6 +268,8 @@ impl Page {
 mod tests {
     use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+    use std::sync::Arc;
+
     use super::*;
 
     const COUNT: u32 = 10;
@@ -323,12 +279,28 @@ mod tests {
     struct Cluster {
         keys: BTreeMap<Bytes, u64>,
         revision: u64,
-        servers: VecDeque<Cursors>,
+        servers: VecDeque<Arc<Cursors>>,
+        searches: usize,
     }
 
     impl Cluster {
         fn new(servers: usize) -> Self {
-            Self { servers: (0..servers).map(|_| Cursors::default()).collect(), ..Self::default() }
+            Self { servers: (0..servers).map(|_| Arc::default()).collect(), ..Self::default() }
+        }
+
+        /// Its servers tell each other their cursors.
+        fn linked(servers: usize) -> Self {
+            let cluster = Self::new(servers);
+            for cursors in &cluster.servers {
+                let all = Vec::from_iter(cluster.servers.iter().map(Arc::downgrade));
+                cursors.share_by(move |advance| {
+                    let mut message = Vec::new();
+                    advance.encode(&mut message);
+                    let received = Advance::decode(&mut message.into()).unwrap();
+                    all.iter().for_each(|it| it.upgrade().unwrap().record(received.clone()));
+                });
+            }
+            cluster
         }
 
         fn set(&mut self, key: String) {
@@ -340,8 +312,9 @@ mod tests {
             self.servers.rotate_left(1);
             let (cursors, all) = (&self.servers[0], || self.keys.iter().rev());
             let mut page = cursors.page(0, cursor, self.revision).unwrap_or_else(|mut search| {
-                all().all(|(key, revision)| search.take(key, *revision));
-                cursors.page_after(search)
+                self.searches += 1;
+                all().all(|(key, _)| search.take(key));
+                search.into_page()
             });
             let (range, mut keys) = (page.rest_of(KeyRange::default()), Vec::new());
             for (key, revision) in all().filter(|(key, _)| range.contains(key)) {
@@ -375,9 +348,14 @@ mod tests {
     #[test]
     fn a_scan_ends_and_misses_no_key_however_others_come_and_go() {
         let orders: [fn(u64) -> u64; 3] = [|nth| nth, |nth| 999_999_999 - nth, |nth| nth * 7919 % 1_000_003];
-        let cases = [1, 3].into_iter().flat_map(|servers| orders.map(|order| (servers, order)));
-        for ((servers, order), per_call) in cases.flat_map(|case| [5, 10, 11, 300].map(|rate| (case, rate))) {
-            let (mut cluster, name) = (Cluster::new(servers), |nth| format!("job:{:09}", order(nth)));
+        let cases = [(1, false), (3, false), (3, true)]
+            .into_iter()
+            .flat_map(|servers| orders.map(|order| (servers, order)));
+        for (((servers, are_linked), order), per_call) in
+            cases.flat_map(|case| [5, 10, 11, 300].map(|rate| (case, rate)))
+        {
+            let mut cluster = if are_linked { Cluster::linked(servers) } else { Cluster::new(servers) };
+            let name = |nth| format!("job:{:09}", order(nth));
             (0..50).for_each(|nth| ["a", "z"].into_iter().for_each(|end| cluster.set(format!("{end}{nth}"))));
             let lasting: BTreeSet<_> = cluster.keys.keys().cloned().collect();
             (0..200).for_each(|nth| cluster.set(name(nth)));
@@ -396,7 +374,7 @@ mod tests {
     #[test]
     fn pages_keep_their_size_if_keys_are_only_overwritten_or_deleted() {
         for (servers, deletes) in [(1, false), (1, true), (3, false), (3, true)] {
-            let mut cluster = Cluster::new(servers);
+            let mut cluster = Cluster::linked(servers);
             (0..500).for_each(|nth| cluster.set(format!("user{nth}")));
             let (seen, largest) = cluster.scan_beside(|cluster, page| {
                 cluster.keys.retain(|key, _| !(deletes && page.contains(key)));
@@ -417,13 +395,19 @@ mod tests {
     }
 
     #[test]
-    fn old_cursors_are_forgotten() {
-        let mut places = Places::default();
-        let place = Place { first: Some("key".into()), ..Place::default() };
-        (0..=CURSORS_MAX as u64).for_each(|hash| places.add(0, hash, place.clone()));
-        assert!(
-            !places.by_hash.contains_key(&(0, 7)) && places.by_hash.contains_key(&(0, CURSORS_MAX as u64))
-        );
-        assert_eq!(places.bytes, 3 * places.by_hash.len());
+    fn only_the_first_page_after_a_restart_needs_a_search() {
+        for servers in [1, 3] {
+            let mut cluster = Cluster::linked(servers);
+            (0..1000).for_each(|nth| cluster.set(format!("user{nth}")));
+            let mut pages = 0..;
+            let (_, largest) = cluster.scan_beside(|cluster, _| {
+                let page = pages.next().unwrap();
+                (0..5).for_each(|nth| cluster.set(format!("user{}", (page * 5 + nth) * 7919 % 100_003)));
+                if page == 20 {
+                    cluster.servers = Cluster::linked(servers).servers;
+                }
+            });
+            assert_eq!((cluster.searches, largest), (1, COUNT as usize), "{servers} servers");
+        }
     }
 }

@@ -94,8 +94,8 @@ fn matching(
 /// A page may begin earlier than its cursor. So no result depends on what a search reads.
 fn page_of(draft: &mut Draft, cursors: &Cursors, cursor: u64, range: KeyRange) -> Page {
     cursors.page(draft.database(), cursor, draft.revision().0).unwrap_or_else(|mut search| {
-        drop(draft.list_keys_in_order(range, true, |key, _, revision| search.take(key, revision.0)));
-        cursors.page_after(search)
+        drop(draft.list_keys_in_order(range, true, |key, _, _| search.take(key)));
+        search.into_page()
     })
 }
 

@@ -7,6 +7,7 @@ mod error;
 mod fresh_views;
 mod gets;
 pub(crate) mod listing;
+pub(crate) mod places;
 pub(crate) mod receipts;
 pub(crate) mod scan;
 mod write;

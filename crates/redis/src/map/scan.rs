@@ -69,7 +69,7 @@ pub(crate) async fn scan_page(
     let range = filter.range(map.node.limits().key_bytes_max);
     let mut page = match cursors.page(map.database, cursor, revision.0) {
         Ok(page) => page,
-        Err(unknown) => cursors.page_after(search(client, unknown, range.clone()).await?),
+        Err(unknown) => search(client, unknown, range.clone()).await?.into_page(),
     };
     if page.is_large(count) {
         claim.wait_for(page_bytes_max()).await.map_err(MapError::Refused)?;
@@ -97,7 +97,7 @@ pub(crate) async fn scan_page(
 async fn search(client: &Client, mut search: Search, range: KeyRange) -> Result<Search, MapError> {
     let mut pages = scan_of(client, range).reverse().await?;
     while let Some(page) = pages.next_page().await? {
-        if !page.entries.iter().all(|entry| search.take(&entry.key, entry.revision)) {
+        if !page.entries.iter().all(|entry| search.take(&entry.key)) {
             break;
         }
     }

@@ -106,7 +106,16 @@ impl Accepted {
             if let Some(server) = mesh::hello_of(&message) {
                 self.runner.relay.remove_follower(&self.outbox);
                 let this = bridge(&*self.runner.server);
-                mesh::answer(&self.mesh, this, server, inbox, &self.outbox, &self.stop).await;
+                mesh::answer(
+                    &self.mesh,
+                    this,
+                    self.runner.databases.cursors(),
+                    server,
+                    inbox,
+                    &self.outbox,
+                    &self.stop,
+                )
+                .await;
                 return None;
             }
             let (number, message) = decode(message, &mut receiver).await?;

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 use super::messages::{Answer, Request, SILENCE_MAX};
 use super::outgoing::ANSWER_TIMEOUT;
 use super::servers::Mesh;
+use crate::map::cursors::Cursors;
 use crate::pubsub::{Counts, Topic};
 use crate::relay::transport::{Inbox, Outbox};
 use crate::server::Server;
@@ -41,6 +42,7 @@ impl Drop for Reported<'_> {
 pub(crate) async fn answer(
     mesh: &Mesh,
     this: &Server,
+    cursors: &Cursors,
     server: NodeId,
     inbox: Inbox,
     outbox: &Outbox,
@@ -52,12 +54,13 @@ pub(crate) async fn answer(
         std::mem::replace(&mut contact.incoming, ended.clone()).cancel();
     });
     outbox.send(Answer::Done.encode());
-    ended.run_until_cancelled(answer_requests(mesh, this, server, inbox, outbox)).await;
+    ended.run_until_cancelled(answer_requests(mesh, this, cursors, server, inbox, outbox)).await;
 }
 
 async fn answer_requests(
     mesh: &Mesh,
     this: &Server,
+    cursors: &Cursors,
     server: NodeId,
     mut inbox: Inbox,
     outbox: &Outbox,
@@ -89,6 +92,10 @@ async fn answer_requests(
             }
             Request::FindScripts(hashes) => {
                 Answer::Scripts(this.scripts.select(hashes.iter().map(|it| &it[..])))
+            }
+            Request::KeepCursor(advance) => {
+                cursors.record(advance);
+                Answer::Done
             }
             Request::GetStamp => Answer::Stamp(this.scripts.latest_stamp()),
             Request::CountCopies(index) => {

@@ -68,7 +68,7 @@ async fn keep_link(mesh: Arc<Mesh>, this: Arc<Server>, node: Node, server: NodeI
             Ok(link) => {
                 let (inbox, outbox, write) = transport::open(bridge(link));
                 tokio::select! {
-                    _ = use_link(&mesh, &this, server, inbox, outbox) => {}
+                    _ = use_link(&mesh, &this, &node, server, inbox, outbox) => {}
                     () = write => {}
                 }
             }
@@ -97,6 +97,7 @@ impl Drop for Added<'_> {
 async fn use_link(
     mesh: &Mesh,
     this: &Server,
+    node: &Node,
     server: NodeId,
     mut inbox: Inbox,
     outbox: Outbox,
@@ -108,15 +109,19 @@ async fn use_link(
     let _added = Added(mesh, server);
     mesh.update(server, |contact| contact.is_reached = Some(true));
     tokio::select! {
-        failed = send_heartbeats(mesh, server) => failed,
+        failed = send_heartbeats(mesh, node, server) => failed,
         failed = mesh.send_all_scripts(this, server) => failed,
         failed = read_answers(mesh, server, inbox) => failed,
     }
 }
 
-async fn send_heartbeats(mesh: &Mesh, server: NodeId) -> Option<()> {
+async fn send_heartbeats(mesh: &Mesh, node: &Node, server: NodeId) -> Option<()> {
     loop {
-        mesh.links().get_mut(&server)?.send(Request::Heartbeat.encode());
+        let has_same_version = node.has_version_of(server);
+        mesh.links().get_mut(&server).map(|link| {
+            link.has_same_version = has_same_version;
+            link.send(Request::Heartbeat.encode());
+        })?;
         sleep(INTERVAL).await;
     }
 }

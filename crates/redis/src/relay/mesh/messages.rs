@@ -11,6 +11,7 @@ use raftmap_redis_data::codec::{
 };
 use raftmap_redis_lua::Script;
 
+use crate::map::places::Advance;
 use crate::pubsub::{Topic, TopicKind};
 use crate::server::scripts::{Known, ScriptBatch};
 
@@ -37,6 +38,7 @@ const SCRIPTS: u8 = 44;
 const COPIES: u8 = 45;
 const STAMP: u8 = 46;
 const LOAD_SETTINGS: u8 = 47;
+const KEEP_CURSOR: u8 = 48;
 
 #[derive(Debug)]
 pub(super) enum Request {
@@ -59,6 +61,8 @@ pub(super) enum Request {
     CountCopies(Option<LogIndex>),
     /// Asks to put the settings of a revision into effect.
     LoadSettings(LogIndex),
+    /// A cursor of `SCAN`, for a server of the same version.
+    KeepCursor(Advance),
 }
 
 impl Request {
@@ -97,6 +101,10 @@ impl Request {
                 out.put_u8(LOAD_SETTINGS);
                 out.put_u64_le(revision.0);
             }
+            Self::KeepCursor(advance) => {
+                out.put_u8(KEEP_CURSOR);
+                advance.encode(&mut out);
+            }
         }
         out
     }
@@ -114,6 +122,7 @@ impl Request {
             COUNT_COPIES => {
                 Self::CountCopies(Some(LogIndex(take_u64(&mut rest)?)).filter(|index| index.0 > 0))
             }
+            KEEP_CURSOR => Self::KeepCursor(Advance::decode(&mut rest)?),
             LOAD_SETTINGS => Self::LoadSettings(LogIndex(take_u64(&mut rest)?)),
             _ => return None,
         };

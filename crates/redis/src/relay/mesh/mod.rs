@@ -1,4 +1,4 @@
-//! Links between all Redis ports, by which each server knows the subscribers, clients and scripts of the others.
+//! Links between all Redis ports, by which each server knows the subscribers, clients, scripts and cursors of the others.
 //!
 //! Each server opens a link to every other one. It sends its numbers of subscribers, then each change of them, and its
 //! clients' `CLIENT LIST` and `CLIENT KILL`. The other server answers each request, in order, and forgets the numbers

@@ -22,11 +22,13 @@ pub(super) struct Outgoing {
     /// When each request was sent, and who waits for its answer.
     unanswered: VecDeque<(Instant, oneshot::Sender<Answer>)>,
     was_late: bool,
+    /// Another version closes the link at a request that it does not know.
+    pub(super) has_same_version: bool,
 }
 
 impl Outgoing {
     pub(super) fn new(outbox: Outbox) -> Self {
-        Self { outbox, unanswered: VecDeque::new(), was_late: false }
+        Self { outbox, unanswered: VecDeque::new(), was_late: false, has_same_version: false }
     }
 
     pub(super) fn is_late(&self) -> bool {

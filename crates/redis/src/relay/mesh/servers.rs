@@ -24,6 +24,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::messages::{Answer, Request};
 use super::outgoing::{ANSWER_TIMEOUT, Answers, Outgoing};
+use crate::map::places::Advance;
 use crate::pubsub::{Broker, Topic};
 
 /// A request with topics or scripts ends once it has reached this size.
@@ -114,6 +115,13 @@ impl Mesh {
         let mut links = self.links();
         let prompt = links.values_mut().filter(|link| !link.is_late());
         Answers(prompt.filter_map(|link| link.send(request.encode())).collect())
+    }
+
+    /// Tells the other servers a cursor. No client waits for that: a server that misses it searches for its key.
+    pub(crate) fn share_cursor(&self, advance: &Advance) {
+        for link in self.links().values_mut().filter(|link| link.has_same_version && !link.is_late()) {
+            drop(link.send(Request::KeepCursor(advance.clone()).encode()));
+        }
     }
 
     /// Waits until the other servers use the settings of a revision, or are late.
