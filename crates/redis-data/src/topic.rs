@@ -5,7 +5,7 @@ use bytes::Bytes;
 use crate::glob::prefix;
 
 /// The overhead of a topic, in addition to its name.
-const TOPIC_BYTES: usize = 128;
+const TOPIC_BYTES: usize = 416;
 /// The prefix of the keys under which the messages of shard channels are published.
 const SHARD_PREFIX: &[u8] = b"\0raftmap shard\0";
 /// The channel on which Sentinels announce a new primary. Its messages do not come from the map.

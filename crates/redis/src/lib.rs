@@ -24,6 +24,7 @@
 //! | `pubsub` | published messages and keyspace notifications |
 //! | `map` | reads, scans and writes the map of each database |
 //! | `memory` | a client's share of the pool for what commands build while they run |
+//! | `lasting` | the memory for waits and subscriptions |
 //! | `host` | the names that the simulation replaces: the node, the clock, tasks and threads |
 //!
 //! This is not a cache: nothing is evicted, and each write is synced on a majority.
@@ -32,6 +33,7 @@ mod connection;
 pub mod fuzz;
 #[cfg(not(test))]
 mod host;
+mod lasting;
 mod map;
 mod memory;
 mod pubsub;

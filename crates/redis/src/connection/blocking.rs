@@ -22,6 +22,9 @@ use crate::unit::{Step, Task, Unit, UnitResult};
 
 /// Each key of a waiting command takes some KiB.
 const KEYS_MAX: usize = 1000;
+/// What a connection holds for each key that it waits for, and for each stream that it follows.
+const KEY_BYTES: usize = 128;
+const STREAM_BYTES: usize = 768;
 
 /// Why a command stops waiting.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -45,6 +48,12 @@ impl Connection<'_> {
         if wait.keys.len() > KEYS_MAX {
             let refusal = Refusal(format!("ERR a command can wait for up to {KEYS_MAX} keys").into());
             return Ok(Err(MapError::Invalid(refusal)));
+        }
+        let key_bytes = if wait.wanted == Wanted::Entry { STREAM_BYTES } else { KEY_BYTES };
+        let bytes = wait.keys.iter().map(|key| key_bytes + 2 * key.len()).sum();
+        let memory = self.shared.runner.lasting();
+        if let Err(refusal) = memory.grow(bytes, bytes) {
+            return Ok(Err(MapError::Refused(refusal)));
         }
         let (shared, map, unit) = (self.shared, self.map, Arc::new(unit.charged_to(&self.claim)));
         let deadline = wait.timeout.and_then(|timeout| Instant::now().checked_add(timeout));
@@ -93,7 +102,7 @@ impl Connection<'_> {
             .filter(|reason| *reason == Leave::ClientIsGone)
             .or_else(|| self.interrupted(io).now_or_never());
         if !is_allowed || reason == Some(Leave::ClientIsGone) {
-            put_back(shared, receipt).await;
+            Box::pin(put_back(shared, receipt)).await;
             return if is_allowed {
                 Err(ConnectionEnd::Unknown)
             } else {
@@ -138,12 +147,13 @@ async fn read_entries(
 ) -> UnitResult {
     let Some(Step { command, words, .. }) = unit.steps().next() else { return Ok(None) };
     let (changes, words) = (map.changes(&wait.keys), words.clone());
-    let words = map.read(wait.keys.len(), move |draft| resolve_ids(draft, &words)).await?;
+    // Both runs are boxed, so that the command is small while it waits.
+    let words = Box::pin(map.read(wait.keys.len(), move |draft| resolve_ids(draft, &words))).await?;
     let unit =
         Arc::new(Unit { claim: unit.claim.clone(), ..Unit::of(Task::Command(Step::new(command, words))) });
     let mut has_waited = false;
     loop {
-        let replies = run::run_one(&shared.runner, map, &unit, Origin::Client).await?;
+        let replies = Box::pin(run::run_one(&shared.runner, map, &unit, Origin::Client)).await?;
         // A key may have another type for a while.
         let is_nothing = |reply: &Reply| {
             reply.is_null() || (has_waited && matches!(reply, Reply::Error(error) if *error == WRONG_TYPE.0))

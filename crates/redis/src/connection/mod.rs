@@ -51,6 +51,7 @@ use self::queued::{Queued, Watched};
 use self::shared::Shared;
 use self::stalls::may_stall;
 use self::subscribed::Subscribed;
+use crate::lasting::Lasting;
 use crate::map::Map;
 use crate::memory::Claim;
 use crate::pubsub::Queue;
@@ -89,6 +90,7 @@ pub(crate) struct Connection<'a> {
     /// The database of the watched keys.
     watched_database: usize,
     topics: Subscribed,
+    topics_memory: Lasting,
     messages: Arc<Queue>,
     /// The last change of the topics. Its confirmation is sent once the other servers count it.
     announced: Option<Answers>,
@@ -161,6 +163,7 @@ impl<'a> Connection<'a> {
             watched: Watched::default(),
             watched_database: 0,
             topics: Subscribed::default(),
+            topics_memory: shared.runner.lasting(),
             messages: Arc::default(),
             announced: None,
             subscribed_since: None,
@@ -314,7 +317,7 @@ impl<'a> Connection<'a> {
     /// other, instead of all getting stuck halfway.
     fn bytes_to_hold(&self) -> usize {
         let (bytes, write_bytes) = (self.bytes(), self.shared.limits.write_bytes_max);
-        let is_large = bytes - self.topics.bytes() > write_bytes / 3;
+        let is_large = bytes > write_bytes / 3;
         if is_large {
             bytes.max(self.shared.limits.request_bytes_max().min(write_bytes + write_bytes / 8))
         } else {
@@ -347,7 +350,7 @@ impl<'a> Connection<'a> {
     /// The memory that the connection uses between batches, in bytes.
     fn bytes(&self) -> usize {
         let queued = self.queued.as_ref().map_or(0, |queued| queued.bytes);
-        self.requests.bytes() + queued + self.topics.bytes() + self.watched.bytes()
+        self.requests.bytes() + queued + self.watched.bytes()
     }
 
     /// Adds the requests that have arrived. Returns the error after them, if any.

@@ -81,6 +81,9 @@ impl Connection<'_> {
         // Sentinels, do not come from the map and need no revision.
         let needs_map = !self.shared.server.is_sentinel() && !topics.iter().all(Topic::is_primary_channel);
         let since = if needs_map { self.revision_to_subscribe_at().await? } else { 0 };
+        let new = topics.iter().filter(|topic| !self.topics.names(kind).contains(&topic.name));
+        let bytes = new.map(Topic::bytes).sum();
+        self.topics_memory.grow(bytes, self.topics.bytes() + bytes).map_err(MapError::Refused)?;
         let (mut replies, mut added) = (Vec::with_capacity(topics.len()), Vec::new());
         for topic in topics {
             if self.topics.insert(&topic) {
@@ -109,6 +112,7 @@ impl Connection<'_> {
             }
             replies.push(self.confirmation(pushes(kind).unsubscribe, kind, Reply::Bulk(topic.name)));
         }
+        self.topics_memory.shrink_to(self.topics.bytes());
         self.announce(removed);
         if self.topics.is_empty() {
             self.messages.clear();

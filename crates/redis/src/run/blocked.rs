@@ -13,7 +13,7 @@ use super::runner::Runner;
 use super::serving::{SharedWaiters, Waiter};
 use super::{Origin, run_one};
 use crate::host::sleep;
-use crate::map::Map;
+use crate::map::{Map, MapError};
 use crate::unit::{Task, Unit, UnitResult, WaiterId};
 
 /// The pause before waiters are woken again, if that has failed.
@@ -23,8 +23,10 @@ async fn follow(runner: Arc<Runner>, database: usize, key: Bytes) {
     let (map, keys) = (runner.databases.get(database), [key]);
     let changes = map.changes(&keys);
     loop {
+        let permit = runner.wakes.acquire().await;
         // Boxed, so that the task is small while it waits.
         Box::pin(wake(&runner, map, &keys)).await;
+        drop(permit);
         changes.next().await;
     }
 }
@@ -47,7 +49,7 @@ struct Place {
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.waiters.lock().withdraw(self.id);
+        self.waiters.withdraw(self.id);
     }
 }
 
@@ -65,25 +67,27 @@ pub(crate) fn wait_here<F: FnOnce()>(
     let missed = Arc::new(Notify::new());
     let waiter = Waiter { unit: Arc::clone(unit), result, missed: Arc::clone(&missed) };
     let waiters = runner.of(database).waiters.clone();
-    let id = waiters.lock().add(wait.keys.clone(), &wait.wanted, waiter);
-    let place = Place { waiters, id };
-    let first = Unit::of(Task::Wake { keys: unit.keys().cloned().collect(), new: Some(id) });
+    let place = waiters.add(wait, waiter).map(|id| Place { waiters, id });
+    let new = place.as_ref().ok().map(|place| place.id);
+    let first = Unit::of(Task::Wake { keys: unit.keys().cloned().collect(), new });
     let first = Arc::new(Unit { claim: unit.claim.clone(), ..first });
+    let refusal = place.as_ref().err().cloned();
     let (runner, keys) = (Arc::clone(runner), wait.keys.clone());
     let waiting = async move {
         let _place = place;
         let (map, watched) = (runner.databases.get(database), &runner.of(database).watched);
         let start = |key| follow(Arc::clone(&runner), database, key);
         // However short its time is, it takes what is there.
-        run_one(&runner, map, &first, Origin::Server).inspect(|_| first.release_memory()).await?;
+        Box::pin(run_one(&runner, map, &first, Origin::Server)).inspect(|_| first.release_memory()).await?;
         found_nothing();
         let _watched: Vec<_> = keys.iter().map(|key| watched.watch(key, start)).collect();
         while leave.run_until_cancelled(missed.notified()).await.is_some() {
-            leave.run_until_cancelled(wake(&runner, map, &keys)).await;
+            leave.run_until_cancelled(Box::pin(wake(&runner, map, &keys))).await;
         }
         Ok(None)
     };
     async move {
+        refusal.map_or(Ok(()), Err).map_err(MapError::Refused)?;
         tokio::select! {
             biased;
             result = &mut served => result.unwrap_or(Ok(None)),

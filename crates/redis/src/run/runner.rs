@@ -1,6 +1,7 @@
 //! What the commands of all connections share while they run: lanes, reserved keys, blocked commands, memory, and the
 //! threads of scripts. A *unit* is one command, script or transaction.
 
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -18,6 +19,7 @@ use super::reservations::Reservations;
 use super::serving::SharedWaiters;
 use super::watched::WatchedKeys;
 use crate::host::{CommitName, Server, now, scaled};
+use crate::lasting::Lasting;
 use crate::map::databases::Databases;
 use crate::map::{CommitOutcome, Map, MapError};
 use crate::relay::Relay;
@@ -27,6 +29,8 @@ use crate::unit::Unit;
 const SCRIPT_THREADS_MAX: usize = 32;
 /// How many units of medium size run at once, besides one large unit.
 const MEDIUM_UNITS_MAX: usize = 2;
+/// For how many keys the waiters are woken at once. Each takes about 14 KiB meanwhile.
+const WAKES_MAX: usize = 512;
 
 /// The shortest recent commit shows the distance between the servers, and the time of a sync.
 type CommitTime = raftmap_node::RecentMin<Duration, 1>;
@@ -42,6 +46,8 @@ pub(crate) struct Runner {
     pub(super) relay: Arc<Relay>,
     pub(super) limits: Limits,
     of_databases: [OfDatabase; DATABASES],
+    lasting_bytes: Arc<AtomicUsize>,
+    pub(super) wakes: Semaphore,
     pub(super) kept_ranks: Arc<KeptRanks>,
     pub(super) script_threads: Semaphore,
     pub(super) reservations: Arc<Reservations>,
@@ -95,17 +101,21 @@ impl Job {
 
 impl Runner {
     pub(crate) fn new(server: Arc<Server>, databases: Databases, relay: Arc<Relay>, limits: Limits) -> Self {
+        let lasting_bytes = Arc::default();
+        let lasting = || Lasting::new(&lasting_bytes, limits.memory_bytes);
         let new = |_| OfDatabase {
             lanes: Mutex::new(Lanes::new()),
-            waiters: SharedWaiters::new(),
+            waiters: SharedWaiters::new(lasting()),
             watched: WatchedKeys::default(),
         };
         Self {
+            of_databases: std::array::from_fn(new),
+            lasting_bytes,
+            wakes: Semaphore::new(WAKES_MAX),
             server,
             databases,
             relay,
             limits,
-            of_databases: std::array::from_fn(new),
             kept_ranks: Arc::new(KeptRanks::new(scaled(KeptRanks::FULL_BYTES))),
             script_threads: Semaphore::new(scaled(SCRIPT_THREADS_MAX)),
             reservations: Arc::default(),
@@ -113,6 +123,11 @@ impl Runner {
             large_units: Semaphore::new(1),
             commit_time: Mutex::default(),
         }
+    }
+
+    /// An empty share of the memory for waits and subscriptions.
+    pub(crate) fn lasting(&self) -> Lasting {
+        Lasting::new(&self.lasting_bytes, self.limits.memory_bytes)
     }
 
     pub(super) fn of(&self, database: usize) -> &OfDatabase {

@@ -4,13 +4,15 @@
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use bytes::Bytes;
-use raftmap_redis_data::command::Wanted;
+use raftmap_redis_data::command::{Wait, Wanted};
 use raftmap_redis_data::draft::Draft;
+use raftmap_redis_data::refusal::Refusal;
 use raftmap_redis_data::reply::Reply;
 use raftmap_state::locked;
 use tokio::sync::{Notify, oneshot};
 
 use super::waiters::Waiters;
+use crate::lasting::Lasting;
 use crate::map::MapError;
 use crate::unit::{Unit, UnitResult, WaiterId};
 
@@ -28,15 +30,30 @@ pub(super) struct Waiter {
 }
 
 #[derive(Clone)]
-pub(super) struct SharedWaiters(Arc<Mutex<Waiters<Waiter>>>);
+pub(super) struct SharedWaiters(Arc<(Mutex<Waiters<Waiter>>, Lasting)>);
 
 impl SharedWaiters {
-    pub(super) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Waiters::new())))
+    pub(super) fn new(memory: Lasting) -> Self {
+        Self(Arc::new((Mutex::new(Waiters::new()), memory)))
     }
 
     pub(super) fn lock(&self) -> MutexGuard<'_, Waiters<Waiter>> {
-        locked(&self.0)
+        locked(&self.0.0)
+    }
+
+    /// Adds a waiter, if there is memory for it.
+    pub(super) fn add(&self, wait: &Wait, waiter: Waiter) -> Result<WaiterId, Refusal> {
+        let mut waiters = self.lock();
+        let bytes = waiters.bytes_for(&wait.keys);
+        self.0.1.grow(bytes, bytes)?;
+        Ok(waiters.add(wait.keys.clone(), &wait.wanted, waiter))
+    }
+
+    /// Drops a waiter, and releases the memory of all that are gone.
+    pub(super) fn withdraw(&self, id: WaiterId) {
+        let mut waiters = self.lock();
+        waiters.withdraw(id);
+        self.0.1.shrink_to(waiters.bytes());
     }
 
     fn release(&self, id: WaiterId) {

@@ -11,10 +11,16 @@ use raftmap_redis_data::command::Wanted;
 
 use crate::unit::WaiterId;
 
+/// The memory for a waiter, for each of its keys, and for each key that has waiters, with the task that follows it.
+const WAITER_BYTES: usize = 2 << 10;
+const PLACE_BYTES: usize = 192;
+const QUEUE_BYTES: usize = 2 << 10;
+
 pub(super) struct Waiters<W> {
     all: HashMap<WaiterId, Entry<W>>,
     queues: HashMap<Bytes, Vec<(Wanted, BTreeSet<WaiterId>)>>,
     last_id: WaiterId,
+    bytes: usize,
 }
 
 struct Entry<W> {
@@ -28,17 +34,30 @@ struct Entry<W> {
 
 impl<W> Waiters<W> {
     pub(super) fn new() -> Self {
-        Self { all: HashMap::new(), queues: HashMap::new(), last_id: 0 }
+        Self { all: HashMap::new(), queues: HashMap::new(), last_id: 0, bytes: 0 }
     }
 
     pub(super) fn is_empty(&self) -> bool {
         self.all.is_empty()
     }
 
+    /// About the memory that all waiters take.
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// The most that a further waiter adds to [`Self::bytes`].
+    pub(super) fn bytes_for(&self, keys: &[Bytes]) -> usize {
+        let new_keys = keys.iter().filter(|key| !self.queues.contains_key(*key));
+        waiter_bytes(keys) + new_keys.map(|key| queue_bytes(key)).sum::<usize>()
+    }
+
     pub(super) fn add(&mut self, keys: Vec<Bytes>, wanted: &Wanted, waiter: W) -> WaiterId {
         self.last_id += 1;
+        self.bytes += waiter_bytes(&keys);
         for key in &keys {
             let queues = self.queues.entry(key.clone()).or_default();
+            self.bytes += if queues.is_empty() { queue_bytes(key) } else { 0 };
             match queues.iter_mut().find(|(of, _)| of == wanted) {
                 Some((_, queue)) => _ = queue.insert(self.last_id),
                 None => queues.push((wanted.clone(), [self.last_id].into())),
@@ -96,15 +115,25 @@ impl<W> Waiters<W> {
     /// Ends a claim that has a result for its waiter.
     pub(super) fn remove(&mut self, id: WaiterId) -> Option<W> {
         let Entry { waiter, keys, .. } = self.all.remove(&id)?;
+        self.bytes -= waiter_bytes(&keys);
         for key in keys {
             let Some(queues) = self.queues.get_mut(&key) else { continue };
             queues.retain_mut(|(_, queue)| !(queue.remove(&id) && queue.is_empty()));
             if queues.is_empty() {
                 self.queues.remove(&key);
+                self.bytes -= queue_bytes(&key);
             }
         }
         Some(waiter)
     }
+}
+
+fn waiter_bytes(keys: &[Bytes]) -> usize {
+    WAITER_BYTES + keys.iter().map(|key| PLACE_BYTES + key.len()).sum::<usize>()
+}
+
+fn queue_bytes(key: &[u8]) -> usize {
+    QUEUE_BYTES + 2 * key.len()
 }
 
 impl<W> Entry<W> {
