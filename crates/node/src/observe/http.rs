@@ -2,10 +2,11 @@
 //!
 //! It is read-only and does not expose the map's contents. It should still not be reachable from untrusted networks.
 
+use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
@@ -16,8 +17,9 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics_exporter_prometheus::PrometheusHandle;
+use raftmap_state::locked;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Semaphore;
+use tokio::task::AbortHandle;
 use tokio::time::{interval, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
@@ -25,7 +27,7 @@ use tracing::debug;
 use super::health::{self, Probe};
 use crate::listen;
 
-/// Maximum number of connections. Further ones wait.
+/// Maximum number of connections. A further one replaces the oldest, so that a probe always finds room.
 const CONNECTIONS_MAX: usize = 32;
 
 /// Time limit for a whole connection. Scrapers reconnect.
@@ -86,20 +88,24 @@ pub async fn upkeep(metrics: PrometheusHandle) {
 }
 
 async fn accept(listener: TcpListener, served: Arc<Served>, stop: CancellationToken) {
-    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let open = Mutex::new(VecDeque::<AbortHandle>::new());
     listen::accept(listener, &stop, |socket, address| {
-        let (permits, served, stop) = (Arc::clone(&permits), Arc::clone(&served), stop.clone());
-        async move {
-            let permit = permits.acquire_owned().await.expect("the semaphore is never closed");
-            tokio::spawn(stop.run_until_cancelled_owned(async move {
-                match timeout(CONNECTION_TIMEOUT, serve(socket, served)).await {
-                    Ok(Ok(())) => {}
-                    Ok(Err(error)) => debug!(%address, %error, "disconnected"),
-                    Err(_) => debug!(%address, "disconnected: timed out"),
-                }
-                drop(permit);
-            }));
+        let served = Arc::clone(&served);
+        let connection = tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
+            match timeout(CONNECTION_TIMEOUT, serve(socket, served)).await {
+                Ok(Ok(())) => {}
+                Ok(Err(error)) => debug!(%address, %error, "disconnected"),
+                Err(_) => debug!(%address, "disconnected: timed out"),
+            }
+        }));
+        let mut open = locked(&open);
+        open.retain(|connection| !connection.is_finished());
+        if open.len() == CONNECTIONS_MAX {
+            open.pop_front().inspect(AbortHandle::abort);
         }
+        open.push_back(connection.abort_handle());
+        // So that it can read its request before a flood replaces it.
+        tokio::task::yield_now()
     })
     .await;
 }
