@@ -35,7 +35,9 @@ pub(crate) async fn status(call: &Call, _: StatusRequest) -> Result<StatusRespon
         errors.extend(node.kept_history_advice());
         errors.push("the disk is nearly full".to_owned());
     }
-    errors.extend(call.shared.reached_quota().map(Quota::advice));
+    // Tools look for etcd's text.
+    let alarm = |quota| format!("memberID:{} alarm:NOSPACE {}", status.raft.id.0, Quota::advice(quota));
+    errors.extend(call.shared.reached_quota().map(alarm));
     Ok(StatusResponse {
         header: call.shared.current_header()?.into(),
         version: ETCD_VERSION.to_owned(),
