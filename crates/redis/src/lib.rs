@@ -161,7 +161,7 @@ impl RedisPort {
         }
         let databases = Databases::new(bridge(node), limits, acceptor.request_timeout());
         let acceptor = acceptor
-            .with_work_bytes(limits.work_bytes())
+            .with_work_bytes(memory::work_bytes)
             .reject_with(TOO_MANY_CLIENTS)
             .refuse_plaintext_with(|socket| Box::pin(connection::plaintext::refuse(socket)))
             .with_password(options.password.is_some());

@@ -24,6 +24,7 @@ use bytes::Bytes;
 use crate::cleaner::{Background, CleanerThread, Signs};
 use crate::error::engine_error;
 use crate::files::FileCheck;
+use crate::index_size::IndexSize;
 use crate::layers::flusher::Flusher;
 use crate::layers::recent::{Recent, View};
 use crate::lsm::tables::{Ingestion, Tables, TablesView};
@@ -70,6 +71,7 @@ struct Core {
     writer: Mutex<Writer>,
     /// The free space in the newest layer, in bytes.
     room_bytes: AtomicU64,
+    layer_bytes_max: AtomicU64,
     cache_bytes: u64,
 }
 
@@ -92,8 +94,15 @@ impl DiskEngine {
         let cache_bytes = options.cache_bytes;
         let layer_full_at = layer_bytes(tables.disk_bytes(), cache_bytes);
         let writer = Mutex::new(Writer { layer_full_at, added_bytes: 0 });
-        let core =
-            Arc::new(Core { flusher, tables, recent, writer, room_bytes: layer_full_at.into(), cache_bytes });
+        let core = Arc::new(Core {
+            flusher,
+            tables,
+            recent,
+            writer,
+            room_bytes: layer_full_at.into(),
+            layer_bytes_max: u64::MAX.into(),
+            cache_bytes,
+        });
         let cleaner = CleanerThread::start(Arc::clone(&core), core.flusher.retry_scope.clone())?;
         Ok(Self { cleaner: Arc::new(cleaner), core })
     }
@@ -146,14 +155,16 @@ impl DiskEngine {
         self.core.tables.index_bytes()
     }
 
-    /// Sets how much memory the indexes may take. The engine merges tables to stay below that, but refuses no write.
-    pub fn limit_index(&self, bytes_max: usize) {
-        self.core.tables.limit_index(bytes_max);
+    /// The same with the rows in memory, and with its limit. This waits for a commit in progress.
+    pub fn index_size(&self) -> IndexSize {
+        self.core.tables.index_size()
     }
 
-    /// Whether the indexes have reached their limit, or will once the rows in memory are written.
-    pub fn is_index_full(&self) -> bool {
-        self.core.tables.is_index_full()
+    /// Sets how much memory the indexes may take, and each layer from the next one on. The engine merges tables to keep
+    /// the indexes below their limit, but refuses no write.
+    pub fn limit_memory(&self, index_bytes: usize, layer_bytes: usize) {
+        self.core.tables.limit_index(index_bytes);
+        self.core.layer_bytes_max.store(layer_bytes as u64, Ordering::Relaxed);
     }
 
     /// The work that all scans so far have spent on removed rows. A seek past many counts as a few rows.
@@ -245,7 +256,8 @@ impl Core {
     /// Seals the newest layer, to be written to tables.
     fn seal(&self) {
         // Reading the size may wait for the disk, so it is done before taking the lock that commits need.
-        let next_full_at = layer_bytes(self.tables.disk_bytes(), self.cache_bytes);
+        let next_full_at = layer_bytes(self.tables.disk_bytes(), self.cache_bytes)
+            .min(self.layer_bytes_max.load(Ordering::Relaxed));
         let mut writer = locked(&self.writer);
         self.flusher.seal();
         writer.layer_full_at = next_full_at;

@@ -26,6 +26,7 @@ mod repair;
 
 pub use disk::{DiskEngine, DiskIngest, DiskSnapshot, FreshDiskEngine};
 pub use files::FileCheck;
+pub use index_size::{IndexRoom, IndexSize};
 pub use lsm::directory::shadow;
 pub use options::DiskOptions;
 pub use repair::{DamagedValue, Loss, Repair, RowCopy};

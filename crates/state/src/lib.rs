@@ -82,6 +82,7 @@ pub use model::level::{
     LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_TURNS, LEVEL_OF_VALUE_FILES, LEVEL_OF_VERSIONS,
     LEVEL_OF_WHOLE_LEASES,
 };
+pub use model::long_keys::LONG_KEY_BYTES;
 pub use model::map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};
 pub use model::map_txn::{MapTxn, TXN_MAPS_MAX};
 pub use model::range_condition::{RangeCondition, RangeSummary, TXN_RANGES_MAX};

@@ -25,8 +25,12 @@ pub(crate) fn adapt_to_memory() {
     if env::args_os().take(2).any(|word| Path::new(&word).ends_with("etcd") || word == "serve") {
         // Under the load of Kubernetes, huge pages take a quarter more memory, and the rates are the same.
         raftmap_os::memory::refuse_huge_pages();
-        configure(raftmap_node::memory::limit_bytes(), |variable| env::var_os(variable).is_some());
+        adapt_to(raftmap_node::memory::limit_bytes());
     }
+}
+
+pub(super) fn adapt_to(limit_bytes: usize) {
+    configure(limit_bytes, |variable| env::var_os(variable).is_some());
 }
 
 /// Leaves the options alone whose variable the user has set.

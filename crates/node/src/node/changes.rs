@@ -42,7 +42,7 @@ fn within_port_limits(failure: Failure) -> Failure {
 
 impl Node {
     /// Applies a change. `step_timeout` applies to each of its log entries. Only a packed transaction that
-    /// [fits one entry](Self::fits_one_entry) can have a `name`.
+    /// [fits one entry](Self::fits_one_entry), and sets no long key, can have a `name`.
     ///
     /// # Errors
     /// Fails as a put does, and also if the session of the name has expired.
@@ -82,6 +82,7 @@ impl Node {
     ) -> Result<Answer, Failure> {
         self.shared.limits.check_write(request, None)?;
         let call = call(timeout);
+        self.admit_long_keys(map, request.long_keys(), call.deadline).await?;
         let bytes = u32::try_from(request.size_bytes()).unwrap_or(u32::MAX).min(REQUEST_BYTES_IN_FLIGHT_MAX);
         let _permit = if bytes < COUNTED_BYTES_MIN {
             None

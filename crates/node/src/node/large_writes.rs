@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use futures::{TryStreamExt, stream};
 use raftmap_raft::LogIndex;
 use raftmap_replica::RequestKind;
-use raftmap_state::{Answer, Commit, MapName, PackedTxn, Part, StageId, Staging, Write, WriteRequest};
+use raftmap_state::{Answer, Commit, MapName, PackedTxn, Part, StageId, Staging, WriteRequest};
 
 use super::Node;
 use super::own_writes::Retries;
@@ -49,6 +49,7 @@ impl Node {
         answer_bytes_max: Option<u32>,
         step_timeout: Duration,
     ) -> Result<Answer, Failure> {
+        self.admit_long_keys(map, txn.long_keys().to_vec(), Instant::now() + step_timeout).await?;
         let is_large = !self.fits_one_entry(&txn);
         let (mut commit, mut timeout) =
             (Commit { answer_bytes_max, ..txn.into_commit(map.clone())? }, step_timeout);
@@ -81,17 +82,6 @@ impl Node {
     #[inline]
     pub(super) fn needs_staging(&self, request: &WriteRequest) -> bool {
         request.size_bytes() > self.shared.entry_bytes_max
-    }
-
-    pub(super) async fn write_staged(
-        &self,
-        write: Write,
-        guard: Option<LogIndex>,
-        call: Call,
-    ) -> Result<Answer, Failure> {
-        let maps = vec![write.map.clone()];
-        let commit = self.stage(write, maps, || call.clone()).await?;
-        self.write_entry(RequestKind::Commit(Box::new(commit), guard), call).await
     }
 
     fn part_bytes_max(&self) -> usize {

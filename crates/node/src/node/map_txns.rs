@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use raftmap_replica::RequestKind;
-use raftmap_state::{Claim, Commit, Get, MapName, Turn, TurnStep, TxnAnswer};
+use raftmap_state::{Claim, Commit, Get, MapName, Operation, Turn, TurnStep, TxnAnswer};
 
 use super::Node;
 use super::turns::new_turn_id;
@@ -70,6 +70,10 @@ impl Node {
         }
         let (guard, mut commit) =
             (self.guard(), Commit::of_maps(&parts, session, self.shared.limits.answer_bytes_max));
+        for part in &parts {
+            let long_keys = part.then.iter().filter_map(Operation::long_key).collect();
+            self.admit_long_keys(&part.map, long_keys, call.deadline).await?;
+        }
         let maps = parts.into_iter().filter(|part| !part.then.is_empty()).map(|part| part.map).collect();
         commit.turn = turn.map(|id| Turn { id, step: TurnStep::End });
         let is_large = |commit: &Commit| commit.size_bytes() > self.shared.entry_bytes_max;

@@ -19,6 +19,8 @@ const FIELD: &str = "memory";
 const UNRECORDED_BYTES_MIN: usize = 4 << 30;
 /// The index may take this fraction of the memory. Deleting all keys can triple it, and a merge holds two versions of it.
 const INDEX_DIVISOR: usize = 12;
+/// The size of each part of the newest rows, with ample memory.
+const LAYER_BYTES_MAX: usize = 96 << 20;
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const WRITE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -47,7 +49,7 @@ impl Node {
         self.shared.state.opened()?.engine.crowding_views(bytes_max)
     }
 
-    /// Why the map cannot grow while the index is full.
+    /// Why long keys cannot be added while the index is full.
     pub(super) fn index_refusal(&self) -> String {
         let (bytes, server) = self.least_memory();
         let limit_mib = (bytes / INDEX_DIVISOR) >> 20;
@@ -58,11 +60,16 @@ impl Node {
         )
     }
 
-    /// Passes the limit to the engine, which a snapshot may have replaced. Returns whether the index is full.
-    fn limit_index(&self) -> bool {
+    /// Passes the limits to the engine, which a snapshot may have replaced. Returns whether the index is full.
+    #[expect(clippy::cast_precision_loss, reason = "gauges")]
+    fn limit_engine(&self) -> bool {
         let Ok(state) = self.state() else { return false };
-        state.engine.limit_index(self.least_memory().0 / INDEX_DIVISOR);
-        state.engine.is_index_full()
+        state.engine.limit_memory(self.least_memory().0 / INDEX_DIVISOR, memory::scaled(LAYER_BYTES_MAX));
+        let index = state.engine.index_size();
+        metrics::gauge!("raftmap_index_bytes").set(index.bytes() as f64);
+        metrics::gauge!("raftmap_index_limit_bytes").set(index.bytes_max as f64);
+        metrics::gauge!("raftmap_index_full").set(f64::from(u8::from(index.is_full())));
+        index.is_full()
     }
 
     async fn correct_memory_record(&self) {
@@ -90,18 +97,18 @@ impl Node {
     }
 }
 
-/// Runs as long as the node: replaying the log can bring back the record of an earlier start.
+/// Runs as long as the node: the limit can change, and replaying the log can bring back the record of an earlier start.
 pub(super) async fn publish(shared: Weak<Shared>) {
-    let mut was_full = false;
+    let mut limit = memory::LimitReader::default();
     while let Some(shared) = shared.upgrade().filter(|shared| !shared.shut_down.load(Ordering::Relaxed)) {
         let node = Node::of(shared);
-        let is_full = node.limit_index();
-        match (was_full, is_full) {
-            (false, true) => tracing::warn!("writes that need space are refused: {}", node.index_refusal()),
+        limit.follow();
+        let is_full = node.limit_engine();
+        match (node.shared.is_index_full.swap(is_full, Ordering::Relaxed), is_full) {
+            (false, true) => tracing::warn!("new long keys are refused: {}", node.index_refusal()),
             (true, false) => tracing::info!("the index of the stored keys has room again"),
             _ => {}
         }
-        was_full = is_full;
         node.correct_memory_record().await;
         drop(node);
         tokio::time::sleep(CHECK_INTERVAL).await;

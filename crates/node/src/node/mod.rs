@@ -16,6 +16,7 @@ mod large_keys;
 mod large_writes;
 mod life;
 mod lone_start;
+mod long_keys;
 mod map_txns;
 mod member_memory;
 mod messages;
@@ -117,6 +118,8 @@ struct Shared {
     /// Larger writes are staged.
     entry_bytes_max: usize,
     part_permits: Semaphore,
+    /// As of the last check, for the status.
+    is_index_full: AtomicBool,
     /// For the writes that the node retries by itself.
     session: SessionSlot<Failure>,
     /// For the commits of turns. The writes that a turn holds back can fill the other session.

@@ -11,8 +11,9 @@ use raftmap_state::validate::RequestLimits;
 use raftmap_state::versioned::{self, Import};
 use raftmap_state::{
     Answer, GetAnswer, MapName, ReadError, SessionId, SessionOpened, StateError, TurnId, TxnAnswer, Watcher,
-    Write,
+    Write, WriteRequest,
 };
+use raftmap_state_disk::IndexRoom;
 use tokio::sync::{oneshot, watch};
 
 use super::Node;
@@ -41,9 +42,9 @@ impl Backend for Node {
 
     async fn submit_write(&self, write: Checked<WriteInput>) -> Result<Answer, Failure> {
         let (write, call) = self.split_write(write);
-        if self.needs_staging(&write.request) {
+        if self.needs_preparing(&write.request) {
             // Boxed, so that the future of other writes is small.
-            return Box::pin(self.write_staged(write, self.guard(), call)).await;
+            return Box::pin(self.prepare_and_write(write, self.guard(), call)).await;
         }
         self.write_entry(self.checked_now(write), call).await
     }
@@ -56,10 +57,11 @@ impl Backend for Node {
     where
         F: FnOnce(Result<Answer, Failure>) + Send + 'static,
     {
-        for (write, answer) in writes.extract_if(.., |(write, _)| self.needs_staging(&write.input().request))
+        for (write, answer) in
+            writes.extract_if(.., |(write, _)| self.needs_preparing(&write.input().request))
         {
             let ((write, call), node, guard) = (self.split_write(write), Arc::clone(self), self.guard());
-            tokio::spawn(async move { answer(node.write_staged(write, guard, call).await) });
+            tokio::spawn(async move { answer(node.prepare_and_write(write, guard, call).await) });
         }
         let admitted = self.shared.inbox.admit(writes.len());
         let mut requests = Vec::with_capacity(admitted);
@@ -273,6 +275,31 @@ impl Node {
         self.shared.state.opened().ok_or_else(|| self.stopped_failure(FailureOutcome::NotApplied))
     }
 
+    /// Whether a write of the client port cannot go to the replica at once.
+    #[inline]
+    fn needs_preparing(&self, request: &WriteRequest) -> bool {
+        self.needs_staging(request)
+            || (!request.long_keys().is_empty() && self.index_room() != IndexRoom::Free)
+    }
+
+    async fn prepare_and_write(
+        &self,
+        write: Write,
+        guard: Option<LogIndex>,
+        call: Call,
+    ) -> Result<Answer, Failure> {
+        self.admit_long_keys(&write.map, write.request.long_keys(), call.deadline).await?;
+        let kind = match guard {
+            _ if self.needs_staging(&write.request) => {
+                let maps = vec![write.map.clone()];
+                RequestKind::Commit(Box::new(self.stage(write, maps, || call.clone()).await?), guard)
+            }
+            Some(guard) => RequestKind::Guarded(write, guard),
+            None => RequestKind::Write(write),
+        };
+        self.write_entry(kind, call).await
+    }
+
     /// Writes one log entry.
     pub(super) async fn write_entry(&self, kind: RequestKind, call: Call) -> Result<Answer, Failure> {
         let (reply, answer) = oneshot::channel();
@@ -330,7 +357,9 @@ impl Node {
 
     fn overloaded(&self) -> Failure {
         let limit = self.shared.inbox.requests_max();
-        let reason = format!("{limit} requests are waiting on this server, which is its limit; retry later");
+        let reason = format!(
+            "{limit} requests are waiting on this server, which is its limit (--requests-max); retry later"
+        );
         Failure::not_applied(Code::Overloaded, reason).over_limit(limit as u64)
     }
 

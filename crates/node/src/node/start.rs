@@ -166,6 +166,7 @@ fn connect(
         hides_client_address: options.hides_client_address,
         limits: config.limits,
         entry_bytes_max: config.log.entry_bytes_max.saturating_sub(COMMAND_HEAD_BYTES),
+        is_index_full: false.into(),
         part_permits: Semaphore::new(PARTS_IN_FLIGHT_MAX),
         session: raftmap_client::SessionSlot::default(),
         turn_session: raftmap_client::SessionSlot::default(),

@@ -31,10 +31,12 @@ impl Node {
             return Err(Failure::not_applied(Code::Overloaded, reason).over_limit(WAITING_MAX as u64));
         };
         let (write, mut call) = self.split_write(write);
+        let guard = self.guard();
+        self.admit_long_keys(&write.map, write.request.long_keys(), call.deadline).await?;
         call.deadline = call.deadline.max(Instant::now() + wait + ATTEMPT_TIMEOUT);
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let (reply, answer) = oneshot::channel();
-        let kind = match self.guard() {
+        let kind = match guard {
             Some(guard) => RequestKind::GuardedAwait { write, wait_ms, guard },
             None => RequestKind::Await { write, wait_ms },
         };

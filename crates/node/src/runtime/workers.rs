@@ -136,7 +136,7 @@ impl<D: Disk> LogThread<D> {
         let mut space = DiskSpace { free_bytes: 0, reserve_bytes, upkeep_bytes };
         space.free_bytes = self.log.space(space.required_bytes())?.free_bytes;
         self.inbox.event(Event::Space(space));
-        self.inbox.event(Event::IndexFull(self.state.get().engine.is_index_full()));
+        self.inbox.event(Event::IndexFull(self.state.get().engine.index_size().is_overfull()));
         Ok(())
     }
 

@@ -98,7 +98,7 @@ async fn draft(
     let name = map.node.name_commit();
     let may_overlap = |executed: &Executed| {
         executed.may_overlap(map.database)
-            && !matches!(&executed.check, Check::Commit(txn) if name.is_none() || !map.node.fits_one_entry(txn))
+            && !matches!(&executed.check, Check::Commit(txn) if name.is_none() || !map.node.fits_one_entry(txn) || !txn.long_keys().is_empty())
             && !run.yields(&executed.keys, executed.serving.is_some())
     };
     match drafted {

@@ -113,7 +113,8 @@ pub enum Event {
     SnapshotFailed,
     /// The disk space was measured. That must happen about once a second.
     Space(DiskSpace),
-    /// Whether the index of the stored keys has reached its share of the memory. Reported as often as the disk space.
+    /// Whether the index of the stored keys is so far beyond its share of the memory that short keys must be refused,
+    /// too. Reported as often as the disk space.
     IndexFull(bool),
     /// The result of [`Effect::Probe`].
     Probed(StateSize),

@@ -63,6 +63,11 @@ pub(crate) trait Store: Clone + Send + 'static {
     /// Whether a merge would free much space after a table with this many removed rows is added.
     fn frees_much(&self, removed: u64) -> Result<bool, EngineError>;
 
+    /// Whether writes are about to wait for [`Self::free_space`], so that it must not be postponed.
+    fn is_freeing_urgent(&self) -> bool {
+        false
+    }
+
     /// The number of runs of tables that are not merged yet.
     fn runs(&self) -> usize;
 }
@@ -315,7 +320,7 @@ impl Shared {
         {
             removals.pause = None;
         }
-        if removals.keep_waiting(removed) || removals.pause.is_some() {
+        if (removals.keep_waiting(removed) && !store.is_freeing_urgent()) || removals.pause.is_some() {
             return Ok(Instant::now() + CHECK_INTERVAL);
         }
         if frees_much {

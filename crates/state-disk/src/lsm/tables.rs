@@ -68,9 +68,8 @@ pub(crate) struct Tables {
     sets: TableSets,
     /// After `sets`, so that its thread finds nothing to load when both are dropped.
     cache: TableCache,
-    /// See [`crate::DiskEngine::index_bytes`].
-    index_bytes: AtomicUsize,
-    index_bytes_max: AtomicUsize,
+    /// As of the last change of the tables, without the rows in memory.
+    index_size: Mutex<IndexSize>,
     /// The directory of the tree.
     path: PathBuf,
     /// Rows that are not in tables yet.
@@ -120,8 +119,7 @@ impl Tables {
         let tables = Self {
             sets: TableSets::new(TableSet::latest(&tree, &history.tree, &cache, None)),
             cache,
-            index_bytes: tree.pinned_block_index_size().into(),
-            index_bytes_max: usize::MAX.into(),
+            index_size: Mutex::new(index_of(&tree)),
             tree,
             changes,
             history,
@@ -166,40 +164,28 @@ impl Tables {
     }
 
     fn show_latest(&self) {
-        self.sets
-            .update(|earlier| TableSet::latest(&self.tree, &self.history.tree, &self.cache, Some(earlier)));
-        self.index_bytes.store(self.tree.pinned_block_index_size(), Ordering::Relaxed);
+        self.sets.update(|earlier| {
+            // Updates run one at a time, so an older measurement cannot replace a newer one.
+            let measured = index_of(&self.tree);
+            let mut size = locked(&self.index_size);
+            *size = IndexSize { bytes_max: size.bytes_max, ..measured };
+            drop(size);
+            TableSet::latest(&self.tree, &self.history.tree, &self.cache, Some(earlier))
+        });
     }
 
     pub(crate) fn index_bytes(&self) -> usize {
-        self.index_bytes.load(Ordering::Relaxed)
+        locked(&self.index_size).bytes()
     }
 
     pub(crate) fn limit_index(&self, bytes_max: usize) {
-        self.index_bytes_max.store(bytes_max, Ordering::Relaxed);
+        locked(&self.index_size).bytes_max = bytes_max;
     }
 
-    pub(crate) fn is_index_full(&self) -> bool {
-        self.index_size().is_full()
-    }
-
-    fn index_size(&self) -> IndexSize {
+    pub(crate) fn index_size(&self) -> IndexSize {
         // In this order, a layer that is just being written counts twice rather than not at all.
-        IndexSize {
-            unwritten_bytes: self.recent.index_bytes(),
-            tables_bytes: self.index_bytes(),
-            bytes_max: self.index_bytes_max.load(Ordering::Relaxed),
-        }
-    }
-
-    /// Whether to merge all tables for the memory of their indexes. If that takes long, only while puts are refused.
-    fn index_needs_merge(&self, stats: &TableStats) -> bool {
-        let version = self.tree.current_version();
-        let upper = version.iter_levels().take(version.level_count() - 1);
-        let tables = upper.flat_map(|level| level.iter()).flat_map(|run| run.iter());
-        let upper_bytes = tables.map(|table| table.pinned_block_index_size()).sum();
-        let size = self.index_size();
-        size.needs_merge(upper_bytes) && (size.is_full() || stats.bytes() <= MERGE_ALL_BYTES_MAX)
+        let unwritten_bytes = self.recent.index_bytes();
+        IndexSize { unwritten_bytes, ..*locked(&self.index_size) }
     }
 
     /// The size of the replaced tables that views keep on disk. This does not block.
@@ -406,6 +392,16 @@ impl Tables {
     }
 }
 
+/// The memory of the tree's indexes, without a limit.
+fn index_of(tree: &AnyTree) -> IndexSize {
+    let version = tree.current_version();
+    let mut levels = Vec::from_iter(version.iter_levels().map(|level| {
+        level.iter().flat_map(|run| run.iter()).map(|table| table.pinned_block_index_size()).sum::<usize>()
+    }));
+    let merged_bytes = levels.pop().unwrap_or(0);
+    IndexSize { merged_bytes, upper_bytes: levels.iter().sum(), unwritten_bytes: 0, bytes_max: usize::MAX }
+}
+
 impl Store for Arc<Tables> {
     /// Adds the rows of a layer as tables, in one atomic step.
     fn add(&self, layer: &Layer) -> Result<(), EngineError> {
@@ -454,9 +450,9 @@ impl Store for Arc<Tables> {
         let (stats, room) = (self.stats(), self.room()?);
         // A merge frees nothing of what a slow reader holds, and its copy must not use up the reserve.
         let is_held = self.sets.shared_bytes() > if room.is_low { 0 } else { stats.bytes() / 2 };
-        let index_needs_merge = self.index_needs_merge(&stats);
-        let is_large = stats.bytes() > MERGE_ALL_BYTES_MAX && !room.is_low && !index_needs_merge;
-        let is_busy = is_large && locked(&self.last_flush).elapsed() < QUIET_MIN;
+        let index_needs_merge = self.index_size().needs_merge();
+        let is_large = stats.bytes() > MERGE_ALL_BYTES_MAX && !room.is_low;
+        let is_busy = is_large && !index_needs_merge && locked(&self.last_flush).elapsed() < QUIET_MIN;
         if is_held || is_busy || !(stats.is_worth_merging(&room) || index_needs_merge) {
             self.merges_in_parts.store(false, Ordering::Relaxed);
             return Ok(Freed::All);
@@ -483,6 +479,11 @@ impl Store for Arc<Tables> {
     fn frees_much(&self, removed: u64) -> Result<bool, EngineError> {
         let stats = self.stats();
         Ok(self.index_size().needs_flush() || stats.rows > 0 && stats.frees_much(removed, &self.room()?))
+    }
+
+    fn is_freeing_urgent(&self) -> bool {
+        let size = self.index_size();
+        size.needs_flush() || size.needs_merge()
     }
 
     fn runs(&self) -> usize {

@@ -45,6 +45,7 @@ pub struct PackedTxn {
     before_ms: Option<u64>,
     unwritten: Option<Unwritten>,
     turn: Option<Turn>,
+    long_keys: Vec<Bytes>,
     grows: bool,
     is_allowed_on_full_disk: bool,
     is_renewal: bool,
@@ -134,6 +135,7 @@ impl PackedTxn {
         if let Err(invalid) = check_possible_operation(operation) {
             self.invalid.get_or_insert(invalid);
         }
+        self.long_keys.extend(operation.long_key());
         self.grows = self.grows || operation.may_grow_the_map();
         self.is_renewal = !self.has_operations() && matches!(operation, Operation::Extend(_));
         self.operations.block_for(operation.content_bytes()).add_operation(operation);
@@ -154,6 +156,7 @@ impl PackedTxn {
         self.splices.block_for(key.len() + value.len() / 4).add_splice(&splice);
         (self.grows, self.is_renewal) = (true, false);
         self.spliced_bytes += value.len();
+        self.long_keys.extend(operation.long_key());
         self.spliced.push(operation);
     }
 
@@ -204,6 +207,11 @@ impl PackedTxn {
     /// Like [`Self::bytes`], plus the whole values of its splices.
     pub fn whole_bytes(&self) -> usize {
         self.bytes() + self.spliced_bytes
+    }
+
+    /// The [long keys](crate::LONG_KEY_BYTES) that it may create or overwrite.
+    pub fn long_keys(&self) -> &[Bytes] {
+        &self.long_keys
     }
 
     /// Whether it would delay other writes as one log entry.

@@ -14,6 +14,7 @@ pub(crate) mod invalid_request;
 pub(crate) mod key_change;
 pub(crate) mod key_range;
 pub(crate) mod level;
+pub(crate) mod long_keys;
 pub(crate) mod map_name;
 pub(crate) mod map_txn;
 pub(crate) mod range_condition;

@@ -38,8 +38,12 @@ fn fill(chars: usize, mut is_stored: impl FnMut(&[String]) -> bool) -> usize {
     BATCH * batches(0..KEYS_MAX, chars).position(|keys| !is_stored(&keys)).expect("a write is refused")
 }
 
-async fn until_puts_work(ports: &Ports) {
-    until("a put to succeed", async || ports.ask(&command("SET short 1")).ok().filter(|it| is_served(it)))
+fn set(ports: &Ports, key: &str) -> String {
+    ports.ask(&command(&format!("SET {key} 1"))).unwrap()
+}
+
+async fn until_a_new_long_key_fits(ports: &Ports) {
+    until("a long key to fit", async || is_served(&set(ports, &key(KEYS_MAX, KEY_BYTES))).then_some(()))
         .await;
 }
 
@@ -59,6 +63,8 @@ async fn long_keys_are_refused_for_the_smallest_member_until_some_are_deleted() 
         !is_refused
     });
     assert!((8_000..20_000).contains(&stored), "{stored}");
+    assert_eq!([set(&ports, "short"), set(&ports, &key(0, KEY_BYTES))], ["+OK", "+OK"], "no new long keys");
+    assert_eq!(ports.ask(&command("DEL short")).unwrap(), ":1");
     cluster.check("long keys").await;
     cluster.crash().await;
 
@@ -67,13 +73,13 @@ async fn long_keys_are_refused_for_the_smallest_member_until_some_are_deleted() 
     for keys in batches(8_000..stored, KEY_BYTES) {
         assert_eq!(ports.ask(&command(&format!("DEL {}", keys.join(" ")))).unwrap(), format!(":{BATCH}"));
     }
-    until_puts_work(&ports).await;
+    until_a_new_long_key_fits(&ports).await;
     cluster.check("deletes").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs root: control groups"]
-async fn long_keys_of_etcd_clients_are_refused_until_they_are_deleted() {
+async fn long_keys_of_etcd_clients_are_refused_until_they_are_deleted_and_compacted() {
     let mut cluster = Cluster::start(&[512]).await;
     let ports = cluster.ports(NodeId(1));
     let stored = fill(ETCD_KEY_CHARS, |keys| etcd_txn(&ports, "request_put", keys) == "200");
@@ -82,6 +88,12 @@ async fn long_keys_of_etcd_clients_are_refused_until_they_are_deleted() {
     for keys in batches(0..stored, ETCD_KEY_CHARS) {
         assert_eq!(etcd_txn(&ports, "request_delete_range", &keys), "200");
     }
-    until_puts_work(&ports).await;
+    // Each batch has made two revisions, after the first one.
+    let revision = 1 + 2 * stored / BATCH;
+    let oldest = ports.http("/v3/kv/range", r#"{"key":"AA==","revision":2}"#, 1 << 20);
+    assert_eq!(oldest.unwrap(), "200", "the history stays");
+    let compaction = ports.http("/v3/kv/compaction", &format!(r#"{{"revision":{revision}}}"#), 1 << 20);
+    assert_eq!(compaction.unwrap(), "200");
+    until_a_new_long_key_fits(&ports).await;
     cluster.check("deletes").await;
 }

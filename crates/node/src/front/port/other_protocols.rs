@@ -137,7 +137,7 @@ impl ConnectionAcceptor {
 
     /// Adds a second pool of memory, for what requests build while they run.
     #[must_use]
-    pub fn with_work_bytes(self, bytes: usize) -> Self {
+    pub fn with_work_bytes(self, bytes: fn() -> usize) -> Self {
         Self { work_budget: pools::MEMORY.add(Budget::for_large(bytes)), ..self }
     }
 

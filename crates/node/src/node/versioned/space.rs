@@ -57,24 +57,20 @@ impl Node {
         // What a backup or a scan holds returns when it ends, and so would the space of any more history.
         let missing_bytes =
             space.map_or(0, |space| space.missing_bytes(history_bytes)).saturating_sub(held_bytes);
-        // A deleted key stays in the index until its deletion is compacted.
-        let is_index_full = self.state()?.engine.is_index_full();
-        let missing_bytes = if is_index_full { history_bytes.max(1) } else { missing_bytes };
+        // A deleted key stays in the index until its compacted history is purged. That takes nothing from a client.
+        let only_purges = missing_bytes == 0;
+        let is_index_full = self.state()?.engine.index_size().is_full();
+        let missing_bytes = missing_bytes.max(is_index_full.into());
         let history = History { kept: kept_from..revision, bytes: history_bytes, compacted, is_in_grace };
         let deadline = Instant::now() + COMPACTION_TIMEOUT;
-        for request in history.requests(missing_bytes, self.keeps_history()) {
+        for request in history.requests(missing_bytes, only_purges || self.keeps_history()) {
             let call = Call { request_id: String::new(), deadline, trace: None };
             self.write_versioned(request.clone(), call).await?;
             if let Request::Compact(revision) = request {
                 tracing::warn!(
                     revision,
                     history_bytes,
-                    "{}: compacted the oldest history of etcd clients",
-                    if is_index_full {
-                        "the index of the stored keys is full"
-                    } else {
-                        "the disk is getting full"
-                    }
+                    "the disk is getting full: compacted the oldest history of etcd clients"
                 );
             }
         }

@@ -37,7 +37,7 @@ const UNDIVIDED_BYTES: usize = 16 << 20;
 const SHORT_DIVISOR: usize = 16;
 
 pub(crate) struct Budget {
-    limit: usize,
+    limit: Box<dyn Fn() -> usize + Send + Sync>,
     held: AtomicUsize,
     is_short: AtomicBool,
     /// Locked by the first waiter in [`Reservation::grow_within`], so that released memory is assigned in order.
@@ -66,13 +66,21 @@ pub(crate) struct Reservation {
 
 impl Budget {
     pub(crate) fn new(limit: usize) -> Arc<Self> {
-        let (held, is_short, queue, released, holders) = Default::default();
-        Arc::new(Self { limit, held, is_short, queue, released, holders })
+        Self::following(move || limit)
     }
 
-    /// A pool in which large reservations can take at least `bytes`.
-    pub(crate) fn for_large(bytes: usize) -> Arc<Self> {
-        Self::new(bytes + bytes.saturating_sub(UNDIVIDED_BYTES).div_ceil(7))
+    fn following(limit: impl Fn() -> usize + Send + Sync + 'static) -> Arc<Self> {
+        let (held, is_short, queue, released, holders) = Default::default();
+        Arc::new(Self { limit: Box::new(limit), held, is_short, queue, released, holders })
+    }
+
+    /// A pool in which large reservations can take at least `bytes`, which may change.
+    pub(crate) fn for_large(bytes: fn() -> usize) -> Arc<Self> {
+        Self::following(move || bytes() + bytes().saturating_sub(UNDIVIDED_BYTES).div_ceil(7))
+    }
+
+    fn limit(&self) -> usize {
+        (self.limit)()
     }
 
     /// The number of bytes that a large reservation can take.
@@ -82,7 +90,8 @@ impl Budget {
 
     /// How full the pool may be with a reservation of this size.
     fn limit_for(&self, bytes: usize) -> usize {
-        self.limit - if bytes <= SMALL_BYTES_MAX { 0 } else { self.limit.saturating_sub(UNDIVIDED_BYTES) / 8 }
+        let limit = self.limit();
+        limit - if bytes <= SMALL_BYTES_MAX { 0 } else { limit.saturating_sub(UNDIVIDED_BYTES) / 8 }
     }
 
     /// Sets whether the whole process is short of memory.
@@ -209,13 +218,13 @@ impl Reservation {
         let (budget, total) = (&self.budget, self.bytes().saturating_add(bytes));
         let mut limit = budget.limit_for(total);
         if total > SMALL_BYTES_MAX && budget.is_short.load(Ordering::Relaxed) {
-            limit = limit.min(total.saturating_add(self.bytes().max(budget.limit / SHORT_DIVISOR)));
+            limit = limit.min(total.saturating_add(self.bytes().max(budget.limit() / SHORT_DIVISOR)));
         }
         let within = |held: usize| held.checked_add(bytes).filter(|held| *held <= limit);
         while budget.held.try_update(Ordering::Relaxed, Ordering::Relaxed, within).is_err() {
             if total > limit || !budget.reclaim() {
                 let reason = "this server's memory for requests and responses is full";
-                return Err(Failure::not_applied(Code::Overloaded, reason).over_limit(budget.limit as u64));
+                return Err(Failure::not_applied(Code::Overloaded, reason).over_limit(budget.limit() as u64));
             }
         }
         self.add(bytes);
@@ -224,7 +233,7 @@ impl Reservation {
 
     /// Reserves `bytes` more for a purpose that can do without, if the pool is at most half full.
     pub(crate) fn grow_if_ample(&self, bytes: usize) -> bool {
-        self.budget.held.load(Ordering::Relaxed) <= self.budget.limit / 2 && self.grow(bytes).is_ok()
+        self.budget.held.load(Ordering::Relaxed) <= self.budget.limit() / 2 && self.grow(bytes).is_ok()
     }
 
     /// Counts `bytes` more that are already in use, even if that overdraws the budget.
@@ -235,7 +244,7 @@ impl Reservation {
 
     fn add(&self, bytes: usize) {
         let (budget, total) = (&self.budget, self.bytes.fetch_add(bytes, Ordering::Relaxed) + bytes);
-        if total > budget.limit / LISTED_DIVISOR && !self.is_listed.swap(true, Ordering::Relaxed) {
+        if total > budget.limit() / LISTED_DIVISOR && !self.is_listed.swap(true, Ordering::Relaxed) {
             budget
                 .holders()
                 .by_address

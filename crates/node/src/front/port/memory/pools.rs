@@ -55,21 +55,26 @@ pub fn end_snapshots_before(opened_before: Instant) {
     SNAPSHOTS.all().iter().for_each(|pool| pool.reclaim_older(opened_before.into()));
 }
 
-/// Keeps this process within its memory limit, from now on. Needs a tokio runtime.
+/// Keeps this process within its memory limit, from now on. Calls `adapt` with a limit that has changed. Needs a tokio
+/// runtime.
 ///
 /// This is for a process that only serves. The clients of an embedded node cannot free what its program takes.
 ///
 /// # Errors
 /// Fails if no thread can be started. The threads of the runtime may all be busy when it matters.
-pub fn guard_memory() -> io::Result<()> {
+pub fn guard_memory(adapt: fn(usize)) -> io::Result<()> {
     let runtime = Handle::current();
     let guard = move || {
         // For what the ended responses drop.
         let _entered = runtime.enter();
         let mut logged: Option<Instant> = None;
+        let mut limit_bytes = memory::limit_bytes();
         loop {
+            if std::mem::replace(&mut limit_bytes, memory::limit_bytes()) != limit_bytes {
+                adapt(limit_bytes);
+            }
             // It can fail for a while, if the process has too many open files.
-            let Some(usage) = Usage::measure(memory::limit_bytes()) else {
+            let Some(usage) = Usage::measure(limit_bytes) else {
                 std::thread::sleep(RETRY_AFTER);
                 continue;
             };
@@ -79,7 +84,7 @@ pub fn guard_memory() -> io::Result<()> {
                 logged = Some(Instant::now());
                 tracing::warn!(
                     used_mib = usage.bytes >> 20,
-                    limit_mib = memory::limit_bytes() >> 20,
+                    limit_mib = limit_bytes >> 20,
                     "memory is short, so large requests are queued: if this is frequent, give the server more memory"
                 );
             }
