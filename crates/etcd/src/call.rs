@@ -12,6 +12,7 @@ use raftmap_node::users::MapRights;
 use raftmap_raft::LogIndex;
 use raftmap_state::versioned::{Outcome, Request};
 use raftmap_state::{Records, RecordsChange, StateError};
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::encoding::format::Format;
 use crate::error::{self, Error};
@@ -32,6 +33,8 @@ pub(crate) struct Call {
     /// Whether it reports changes, which it would miss in silence at a server that is cut off.
     pub(crate) is_watch: bool,
     pub(crate) is_gzip: bool,
+    /// One of [`Shared::streams`].
+    pub(crate) stream_permit: Option<OwnedSemaphorePermit>,
     /// The version of the replicated users from before its rights were checked.
     checked_under: AtomicU64,
 }
@@ -50,6 +53,7 @@ impl Call {
             is_long: false,
             is_watch: false,
             is_gzip: false,
+            stream_permit: None,
             checked_under,
         }
     }

@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use http::StatusCode;
 use raftmap_node::api::{Code, Failure, FailureOutcome};
+use raftmap_node::observe::limits::SharedLimit;
 use raftmap_state::validate::InvalidRequest;
 use raftmap_state::versioned::Rejection;
 
@@ -154,6 +155,9 @@ impl From<Failure> for Error {
             Code::Unsupported => unavailable("etcdserver: not capable"),
             // Clients would not try again after etcd's "too many requests".
             Code::Overloaded => Self::own(Status::Unavailable, &failure),
+            Code::DiskFull if SharedLimit::named_in(&failure.reason) == Some(SharedLimit::Index) => {
+                Self::own(Status::ResourceExhausted, &failure)
+            }
             Code::DiskFull => {
                 Self::new(Status::ResourceExhausted, "etcdserver: mvcc: database space exceeded")
             }

@@ -1,12 +1,14 @@
 //! Handles each HTTP request: finds its method, authenticates its caller, runs it, and records the result.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use http::request::Parts;
 use http::{HeaderMap, Request, Response};
 use hyper::body::Incoming;
 use raftmap_node::api::{Code, Failure};
 use raftmap_node::front::{Duplex, EtcdCall, HttpCall, HttpService};
+use tokio::time::timeout;
 
 use crate::authority::Repaired;
 use crate::call::Call;
@@ -21,6 +23,9 @@ use crate::screen::Screen;
 use crate::shared::Shared;
 use crate::wire::{self, ReplyBody, Source};
 use crate::{auth, health, websocket};
+
+/// How long a stream waits for room. A client that is refused at once would retry without a pause.
+const STREAM_WAIT: Duration = Duration::from_secs(1);
 
 pub(crate) struct Service(Arc<Shared>, Screen);
 
@@ -135,6 +140,14 @@ async fn admit(
     call.is_watch = matches!(route.method, Method::Watch | Method::Observe);
     if call.requires_leader && !call.shared.becomes_ready().await {
         return Err(call.reported(error::NO_LEADER));
+    }
+    if call.is_watch || matches!(route.method, Method::Lock | Method::Campaign) {
+        let permit = timeout(STREAM_WAIT, Arc::clone(&call.shared.streams).acquire_owned()).await;
+        let reason =
+            "this server has reached its limit of streams of watches and waits for locks (--watches-max)";
+        let permit =
+            permit.ok().and_then(Result::ok).ok_or_else(|| Failure::not_applied(Code::Overloaded, reason))?;
+        call.stream_permit = Some(permit);
     }
     Ok(route)
 }

@@ -25,6 +25,8 @@ use crate::users::directory::ReplicatedUsers;
 
 /// As long as other calls wait for a leader.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
+/// A low limit of watches does not lower that of [streams](Shared::streams) below this.
+const STREAMS_MIN: usize = 4096;
 
 /// The version of etcd whose API this port serves. Clients choose paths and features by it, and kubeadm refuses old
 /// ones.
@@ -90,6 +92,8 @@ pub(crate) struct Shared {
     /// for memory.
     pub(crate) stall_timeout: Duration,
     pub(crate) watches: Arc<Semaphore>,
+    /// For the streams of watches and the waits for locks, which take three times the memory of a watch.
+    pub(crate) streams: Arc<Semaphore>,
     pub(crate) counts: Arc<Counts>,
     /// The log index of the latest write through this port. A follower responds to a write before it has applied it,
     /// but etcd's clients expect to find it with a serializable read.
@@ -120,6 +124,9 @@ impl Shared {
             stop: CancellationToken::new(),
             stall_timeout: config.scan_stall_timeout,
             watches: Arc::new(Semaphore::new(config.map_watches_max.min(Semaphore::MAX_PERMITS))),
+            streams: Arc::new(Semaphore::new(
+                (config.map_watches_max / 4).clamp(STREAMS_MIN, Semaphore::MAX_PERMITS),
+            )),
             counts: Arc::default(),
             last_write: AtomicU64::new(0),
         }

@@ -37,7 +37,9 @@ pub enum Reason {
     #[error("the leader changed during the request")]
     LeadershipLost,
     /// Too many requests are pending.
-    #[error("too many requests are waiting: the limit of {limit} requests or bytes is reached; retry later")]
+    #[error(
+        "too many requests are waiting: the limit of {limit} requests (--requests-max) or bytes is reached; retry later"
+    )]
     Overloaded { limit: u64 },
     /// The turn of another transaction has held the request until its time was nearly over.
     #[error("a long Redis script or transaction is using the same keys; retry later")]

@@ -284,6 +284,8 @@ pub(crate) fn notes(member: &MemberView, view: &ClusterView) -> Vec<String> {
             [own.disk_free_bytes, own.disk_required_bytes].map(|bytes| format!("{} MiB", bytes >> 20));
         notes.push(format!("disk nearly full: {free} free, writes that need space require {required}"));
     }
+    let limits = member.own.iter().flat_map(|status| &status.limits_reached);
+    notes.extend(limits.map(|limit| format!("refuses clients at a limit: {limit}")));
     notes.extend(reported_problem(member, view));
     notes.extend(member.own.iter().flat_map(replication_notes));
     let newest = own_statuses(view).map(|status| status.feature_level_understood).max();

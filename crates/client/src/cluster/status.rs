@@ -79,6 +79,8 @@ pub struct MemberStatus {
     pub is_rejected: bool,
     /// Why it does not serve requests, or why there is no connection to it; empty if it works and is connected.
     pub problem: String,
+    /// The limits at which it refuses clients, or did in the last minute, each with its remedy.
+    pub limits_reached: Vec<String>,
     /// Whether it does not belong to a cluster yet.
     pub is_new: bool,
     /// The servers whose votes made it the leader; empty if it does not lead.
@@ -178,6 +180,7 @@ impl MemberStatus {
             disconnected_for: known(status.away_ms).map(Duration::from_millis),
             is_rejected: status.refused,
             problem: status.problem,
+            limits_reached: status.limits_reached,
             is_new: status.is_new,
             elected_by: status.elected_by,
             memory_bytes: known(status.memory_bytes),

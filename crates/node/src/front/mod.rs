@@ -37,7 +37,7 @@ pub use self::own_api::console::{is_of_this_machine, respond as console_page};
 pub use self::port::callers::admission::Admission;
 pub use self::port::callers::directory::{Authentication, Directory, Login, UserSource};
 pub use self::port::config::{ClientPortConfig, PipelineLimits, Security};
-pub use self::port::connections::connection_limit::{OWN_CONNECTIONS, counted_address, share_open_files};
+pub use self::port::connections::connection_limit::{OWN_CONNECTIONS, counted_address, share_connections};
 pub use self::port::http::http_server::{Entrance, Listener};
 pub use self::port::http::http_service::{EtcdCall, HeldMemory, HttpCall, HttpPort, HttpService};
 pub use self::port::http::takeover::{Duplex, Takeover};

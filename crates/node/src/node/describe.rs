@@ -1,6 +1,7 @@
 //! Describes a node and its cluster for clients.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +15,7 @@ use super::Node;
 use crate::VERSION;
 use crate::api::{Code, Failure};
 use crate::observe::health::Probe;
+use crate::observe::limits;
 use crate::observe::memory_bytes;
 use crate::peers::{DisconnectReason, PeerStatus};
 use crate::runtime::millis;
@@ -70,6 +72,9 @@ impl Node {
         let alarm = (probe == Probe::Healthy && lacks_space).then(|| "ALARM NOSPACE".to_owned());
         self.unready_reason_of(&status).or(alarm).map_or(Ok(()), Err)?;
         if probe == Probe::Rejoined {
+            if status.raft.damaged {
+                return Err("it cannot vote until it has recovered its log from the leader".to_owned());
+            }
             return Box::pin(self.shared.rejoining.check(self, &self.shared.peers)).await;
         }
         Ok(())
@@ -192,6 +197,7 @@ impl Node {
             },
             memory_bytes: memory_bytes().unwrap_or_default(),
             disk_nearly_full: is_full,
+            limits_reached: limits::reached(self.shared.is_index_full.load(Ordering::Relaxed)),
             disk_free_bytes: space.map_or(0, |space| space.free_bytes),
             disk_required_bytes: space.map_or(0, |space| space.required_bytes()),
             log_write_p99_us: meters.log_write_p99_us().unwrap_or_default(),

@@ -11,13 +11,16 @@ use super::Node;
 use crate::api::{Checked, Code, Failure, FailureOutcome, WriteInput};
 use crate::runtime::Reply;
 
-/// Maximum number of waiting transactions on a server.
-pub(super) const WAITING_MAX: usize = 16_384;
 /// Time limit for the transaction itself after its wait.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval of checks that this server can reach the leader, and that the leader can reach a majority.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(1800);
+
+/// Maximum number of waiting transactions on a server. Each takes 12 KiB.
+pub(super) fn waiting_max() -> usize {
+    (crate::memory::limit_bytes() >> 18).clamp(2048, 16_384)
+}
 
 impl Node {
     /// Runs a transaction once its conditions hold, or after `wait` in any case.
@@ -27,8 +30,8 @@ impl Node {
         wait: Duration,
     ) -> Result<Answer, Failure> {
         let Ok(_permit) = self.shared.wait_permits.try_acquire() else {
-            let reason = "this server has reached its limit of waiting requests; retry later";
-            return Err(Failure::not_applied(Code::Overloaded, reason).over_limit(WAITING_MAX as u64));
+            let reason = "this server has reached its limit of waiting requests, which follows this server's memory; retry later";
+            return Err(Failure::not_applied(Code::Overloaded, reason).over_limit(waiting_max() as u64));
         };
         let (write, mut call) = self.split_write(write);
         let guard = self.guard();
@@ -74,7 +77,7 @@ mod tests {
 
     /// The number of waiting requests.
     fn waiting(node: &Node) -> usize {
-        WAITING_MAX - node.shared.wait_permits.available_permits()
+        waiting_max() - node.shared.wait_permits.available_permits()
     }
 
     /// Deletes the key `job` once it has this value.
@@ -169,12 +172,12 @@ mod tests {
     async fn the_number_of_waiting_transactions_is_limited() {
         let (_folder, node, client) = start().await;
         let permits = &node.shared.wait_permits;
-        let all = permits.acquire_many(u32::try_from(WAITING_MAX).unwrap()).await.unwrap();
+        let all = permits.acquire_many(u32::try_from(waiting_max()).unwrap()).await.unwrap();
         let call = Call { request_id: String::new(), deadline: Instant::now() + LONG, trace: None };
         let request = WriteRequest::Txn(Txn { then: vec![Operation::Get("key".into())], ..Txn::default() });
         let write = node.check_write(WriteInput { request, session: None, call }).unwrap();
         let failure = node.submit_waiting(write, LONG).await.unwrap_err();
-        assert_eq!((failure.code, failure.limit), (Code::Overloaded, Some(WAITING_MAX as u64)));
+        assert_eq!((failure.code, failure.limit), (Code::Overloaded, Some(waiting_max() as u64)));
         drop(all);
         client.txn().then(raftmap_client::Operation::get("key")).wait(LONG).await.unwrap();
     }

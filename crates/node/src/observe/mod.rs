@@ -3,6 +3,7 @@
 pub mod audit;
 pub mod health;
 pub mod http;
+pub mod limits;
 pub mod logs;
 pub mod metrics;
 mod stderr;

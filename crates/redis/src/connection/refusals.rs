@@ -1,6 +1,7 @@
 //! Acts on the errors that a client gets. Libraries often swallow them, or drop the job that they were about to store.
 
 use raftmap_node::front::OverLimit;
+use raftmap_node::observe::limits::SharedLimit;
 use raftmap_redis_data::limits::exceeded_by;
 use raftmap_redis_data::reply::Reply;
 use raftmap_redis_lua::Script;
@@ -37,6 +38,9 @@ impl Connection<'_> {
                 limit,
                 reason: error,
             });
+        }
+        if matches!(code_of(error), "OOM" | "LOADING") {
+            SharedLimit::named_in(error).inspect(|limit| limit.count_refusal());
         }
         // Redis gives most errors, too, and an item does not return there.
         if limit == Some("disk space") || error.contains(&*OUT_OF_MEMORY.0) {

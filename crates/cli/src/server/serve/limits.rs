@@ -1,6 +1,7 @@
 //! The limits and timeouts of a server.
 
 use std::num::NonZeroUsize;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use clap::Args;
@@ -10,19 +11,35 @@ use raftmap_node::node::CompactionConfig;
 
 use crate::client::connect::available_cores;
 
-/// The default of `connections-max` on the smallest machines.
-const CONNECTIONS_MIN: usize = 1024;
+/// The default of `connections-max` for each port, on the smallest and the largest machines.
+const CONNECTIONS: RangeInclusive<usize> = 1024..=1 << 16;
+/// By default, there is one connection for this much memory, and one watch on each port. A connection with TLS takes 41
+/// KiB, and a watch up to 6, so that all of them take about half of the memory.
+const MEMORY_PER_CONNECTION_BYTES: usize = 160 << 10;
+const MEMORY_PER_WATCH_BYTES: usize = 32 << 10;
 
 /// A segment must hold the largest entry.
 const SEGMENT_BYTES_MIN: u64 = (4 << 20) + (256 << 10);
 
-/// The default of [`LimitArgs::connections_wanted`].
-pub(super) fn default_connections() -> (usize, usize) {
-    ((memory::limit_bytes() >> 16).clamp(CONNECTIONS_MIN, 1 << 16), CONNECTIONS_MIN)
+/// How many client connections a server should allow.
+#[derive(Clone, Copy)]
+pub(super) struct ConnectionsWanted {
+    pub(super) each: usize,
+    pub(super) together: usize,
+    /// If the open files allow fewer for a port, a warning is due.
+    pub(super) expected: usize,
+}
+
+impl Default for ConnectionsWanted {
+    fn default() -> Self {
+        let (least, most) = CONNECTIONS.into_inner();
+        let together = (memory::limit_bytes() / MEMORY_PER_CONNECTION_BYTES).max(2 * least);
+        Self { each: together.min(most), together, expected: least }
+    }
 }
 
 fn default_watches() -> usize {
-    (memory::limit_bytes() >> 13).max(1 << 14)
+    (memory::limit_bytes() / MEMORY_PER_WATCH_BYTES).max(1 << 14)
 }
 
 #[derive(Args)]
@@ -68,11 +85,11 @@ pub(super) struct LimitArgs {
     #[arg(long)]
     pub(super) etcd_keep_history: bool,
 
-    /// Maximum number of client connections to each port (at least 1); lower if the limit of open files requires it [default: one for every 64 KiB of memory, from 1024 to 65536]
+    /// Maximum number of client connections to each port (at least 1); lower if the limit of open files requires it [default: one for every 160 KiB of memory on all ports together, and up to 65536 on each]
     #[arg(long, value_name = "COUNT")]
     connections_max: Option<usize>,
 
-    /// Maximum number of watches on the client port, and on the etcd port (at least 1) [default: one for every 8 KiB of memory, at least 16384]
+    /// Maximum number of watches on the client port, and on the etcd port (at least 1), which allows a quarter as many streams of watches and waits for locks, or 4096 [default: one for every 32 KiB of memory, at least 16384]
     #[arg(long, value_name = "COUNT")]
     watches_max: Option<NonZeroUsize>,
 
@@ -123,9 +140,9 @@ impl LimitArgs {
         self.cores.and_then(|cores| NonZeroUsize::new(cores.into())).unwrap_or_else(available_cores)
     }
 
-    /// The number of connections that a port should allow, and the number below which a warning is due.
-    pub(super) fn connections_wanted(&self) -> (usize, usize) {
-        self.connections_max.map_or_else(default_connections, |set| (set, set))
+    pub(super) fn connections_wanted(&self) -> ConnectionsWanted {
+        let for_each_port = |set| ConnectionsWanted { each: set, together: usize::MAX, expected: set };
+        self.connections_max.map_or_else(ConnectionsWanted::default, for_each_port)
     }
 
     pub(super) fn watches_max(&self) -> usize {
@@ -134,7 +151,7 @@ impl LimitArgs {
 
     /// How many connections may come from one address, if the open files allow `possible` in total.
     pub(super) fn connections_per_address_max(&self, possible: usize) -> usize {
-        let half = || self.connections_wanted().0.div_ceil(2).min(possible - possible / 4).max(1);
+        let half = || self.connections_wanted().each.div_ceil(2).min(possible - possible / 4).max(1);
         self.connections_per_address_max.map_or_else(half, NonZeroUsize::get)
     }
 
@@ -146,7 +163,7 @@ impl LimitArgs {
     /// Warnings about settings that have no effect because of another limit.
     pub(super) fn remarks(&self) -> Vec<String> {
         let (total, per_address) =
-            (self.connections_wanted().0, self.connections_per_address_max.map_or(1, NonZeroUsize::get));
+            (self.connections_wanted().each, self.connections_per_address_max.map_or(1, NonZeroUsize::get));
         let mut remarks = Vec::new();
         if total == 0 {
             remarks.push("connections-max is 0, and counts as 1: set it to the number of clients".to_owned());
@@ -155,7 +172,7 @@ impl LimitArgs {
                 "connections-per-address-max is {per_address}, more than connections-max, and counts as that: {total}"
             ));
         }
-        if self.requests_max < self.connections_wanted().1 {
+        if self.requests_max < self.connections_wanted().expected {
             remarks.push(format!(
                 "requests-max is {}, less than connections-max, which is {total}: requests are rejected when all clients send one at a time; \
                  raise requests-max",

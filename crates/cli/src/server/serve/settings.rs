@@ -159,6 +159,7 @@ impl ServerSettings {
             connections_per_address_max: self.limits.connections_per_address_max(connections_max),
             handshakes_max: defaults.handshakes_max.min(connections_max),
             map_watches_max: self.limits.watches_max(),
+            watches_max: defaults.watches_max.min(connections_max.max(1024)),
             backup_time_max: Duration::from_secs(60 * self.timing.backup_minutes_max),
             drain_timeout: self.timing.shutdown_timeout(),
             request_timeout,

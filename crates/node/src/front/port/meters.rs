@@ -10,6 +10,7 @@ use super::client_text::{excerpt, loggable};
 use super::status::CODES;
 use crate::api::{Code, Failure};
 use crate::observe::audit::{Audit, Record};
+use crate::observe::limits::SharedLimit;
 use crate::repeats::{Repeats, Unlogged};
 
 /// The calls, as named in metrics and logs. Requests in a `Pipeline` are counted by their own kind.
@@ -229,6 +230,9 @@ impl Meters {
     /// that the log does not grow with each refused request.
     fn log_failure(&self, call: &str, caller: &Caller, request_id: &str, failure: &Failure) {
         let (code, outcome, reason) = (failure.code.name(), failure.outcome, failure.reason.as_str());
+        if matches!(failure.code, Code::Overloaded | Code::DiskFull) {
+            SharedLimit::named_in(reason).inspect(|limit| limit.count_refusal());
+        }
         let repeats = match failure.code {
             Code::Overloaded | Code::Deadline => None,
             // These concern the server or the cluster: all requests fail in the same way while the condition lasts.

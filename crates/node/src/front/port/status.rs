@@ -63,6 +63,11 @@ pub(crate) fn with_detail(error: ConnectError) -> ConnectError {
     if !error.details.is_empty() {
         return error;
     }
+    // Its own text advises a setting of the library.
+    if error.message.as_ref().is_some_and(|message| message.contains("with_element_memory_limit")) {
+        let reason = "the request has too many keys, conditions and operations (--operations-max)";
+        return self::error(&Failure::not_applied(Code::TooLarge, reason));
+    }
     let code = match error.code {
         ErrorCode::InvalidArgument => Code::Invalid,
         ErrorCode::ResourceExhausted | ErrorCode::OutOfRange => Code::TooLarge,

@@ -79,7 +79,7 @@ async fn commit<N: ReadAndWrite>(
     let bytes = txn.input().request.size_bytes();
     let exceeds_limits = ordinary.check_write(&txn.input().request, None).is_err();
     // The node encodes a copy.
-    share(ctx).grow(bytes)?;
+    share(ctx).grow_request(bytes)?;
     let about = format!("{bytes} bytes in {}", txn.map());
     let node = calls.node.authorize(caller_rights(ctx));
     let commit = Box::pin(node.commit(txn, exceeds_limits));

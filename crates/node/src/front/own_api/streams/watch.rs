@@ -105,8 +105,11 @@ pub(crate) async fn open<N: ReadAndWrite>(
 ) -> Result<ServiceStream<v1::WatchResponse>, Failure> {
     let (map, input, _) = convert::watch(request, arrival)?;
     let permit = Arc::clone(&calls.watches).try_acquire_owned().map_err(|_| {
-        Failure::not_applied(Code::Overloaded, "this server has reached its limit of concurrent watches")
-            .over_limit(calls.config.map_watches_max as u64)
+        Failure::not_applied(
+            Code::Overloaded,
+            "this server has reached its limit of concurrent watches (--watches-max)",
+        )
+        .over_limit(calls.config.map_watches_max as u64)
     })?;
     let (request_id, ranges) = (input.call.request_id.clone(), input.watch.ranges.clone());
     let rights = &*caller.rights()?;

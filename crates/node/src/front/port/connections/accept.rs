@@ -189,6 +189,7 @@ impl Acceptor {
             }
             Err(limit) => limit,
         };
+        limit.count_refusal();
         self.refuse(address, "connections", limit);
         let mut rejected = locked(&self.rejected);
         rejected.retain(|connection| connection.strong_count() > 0);

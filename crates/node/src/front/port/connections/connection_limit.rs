@@ -3,28 +3,32 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::{IpAddr, Ipv6Addr};
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 
 use raftmap_state::locked;
+
+use crate::observe::limits::SharedLimit;
 
 /// Each port can have this many connections, whatever the others have.
 pub const OWN_CONNECTIONS: usize = 256;
 
 /// How many further connections the ports of this process can open together.
-static SHARED_FILES: AtomicUsize = AtomicUsize::new(usize::MAX / 2);
+static SHARED_CONNECTIONS: AtomicUsize = AtomicUsize::new(usize::MAX / 2);
+static LACKS_FILES: AtomicBool = AtomicBool::new(false);
 
-/// Limits the connections that all ports have beyond their [own](OWN_CONNECTIONS), since they share the open files of
-/// the process. Call it before a port is opened.
-pub fn share_open_files(connections: usize) {
-    SHARED_FILES.store(connections, Ordering::Relaxed);
+/// Limits the connections that all ports have beyond their [own](OWN_CONNECTIONS), since they share the memory and the
+/// open files of the process. Call it before a port is opened.
+pub fn share_connections(connections: usize, lacks_files: bool) {
+    SHARED_CONNECTIONS.store(connections, Ordering::Relaxed);
+    LACKS_FILES.store(lacks_files, Ordering::Relaxed);
 }
 
 /// A limit on the number of connections of one kind.
 pub(crate) struct ConnectionLimit {
     limit: usize,
     limit_each: usize,
-    /// Each connection beyond this number takes one of [`SHARED_FILES`].
+    /// Each connection beyond this number takes one of [`SHARED_CONNECTIONS`].
     own_files: usize,
     counts: Mutex<Counts>,
 }
@@ -45,22 +49,36 @@ pub(crate) struct ConnectionPermit {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum LimitReached {
     /// The total number of connections.
-    #[error("the limit of {0} connections is reached")]
+    #[error("the limit of {0} connections is reached (--connections-max)")]
     All(usize),
     /// The number of connections from one address.
-    #[error("the limit of {0} connections from one address is reached")]
+    #[error("the limit of {0} connections from one address is reached (--connections-per-address-max)")]
     Address(usize),
     /// The open files of the process, with this many connections to this port.
     #[error("the limit of open files is reached, with {0} connections to this port")]
     Files(usize),
+    /// The connections of all ports together, with this many to this port.
+    #[error(
+        "the limit for all ports together is reached, with {0} connections to this port (--connections-max)"
+    )]
+    Ports(usize),
 }
 
 impl LimitReached {
     /// The value of the limit.
     pub(crate) fn limit(self) -> usize {
         match self {
-            Self::All(limit) | Self::Address(limit) | Self::Files(limit) => limit,
+            Self::All(limit) | Self::Address(limit) | Self::Files(limit) | Self::Ports(limit) => limit,
         }
+    }
+
+    pub(crate) fn count_refusal(self) {
+        match self {
+            Self::All(_) | Self::Ports(_) => SharedLimit::Connections,
+            Self::Address(_) => SharedLimit::ConnectionsPerAddress,
+            Self::Files(_) => SharedLimit::OpenFiles,
+        }
+        .count_refusal();
     }
 }
 
@@ -85,10 +103,13 @@ impl ConnectionLimit {
         if counts.by_address.get(&address).unwrap_or(&0) >= &self.limit_each {
             return Err(LimitReached::Address(self.limit_each));
         }
-        let take_file =
-            || SHARED_FILES.try_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1));
+        let take_file = || {
+            SHARED_CONNECTIONS.try_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1))
+        };
         if counts.total >= self.own_files && take_file().is_err() {
-            return Err(LimitReached::Files(counts.total));
+            let reached =
+                if LACKS_FILES.load(Ordering::Relaxed) { LimitReached::Files } else { LimitReached::Ports };
+            return Err(reached(counts.total));
         }
         *counts.by_address.entry(address).or_default() += 1;
         counts.total += 1;
@@ -107,7 +128,7 @@ impl Drop for ConnectionPermit {
             }
         }
         if counts.total >= self.limit.own_files {
-            SHARED_FILES.fetch_add(1, Ordering::Relaxed);
+            SHARED_CONNECTIONS.fetch_add(1, Ordering::Relaxed);
         }
     }
 }

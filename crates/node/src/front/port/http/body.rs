@@ -84,7 +84,7 @@ async fn fill(
     while let Some(frame) = next_frame(body, share).await? {
         let frame = frame.map_err(|error| invalid(format!("the request is incomplete: {error}")))?;
         let Ok(data) = frame.into_data() else { continue };
-        share.grow(data.len())?;
+        share.grow_request(data.len())?;
         received.add(data);
         check_size(received.len() as u64, body_max)?;
         if let Some(claimed) = received.claimed().filter(|_| framed) {

@@ -231,6 +231,20 @@ impl Reservation {
         Ok(())
     }
 
+    /// Like [`Self::grow`], for a single request. If it would not fit into the empty pool, no retry can help.
+    pub(crate) fn grow_request(&self, bytes: usize) -> Result<(), Failure> {
+        let total = self.bytes().saturating_add(bytes);
+        let limit = self.budget.limit_for(total);
+        if total > limit {
+            let reason = format!(
+                "the request needs more than this server's memory for requests, {} MiB: give the server more memory",
+                limit >> 20
+            );
+            return Err(Failure::not_applied(Code::TooLarge, reason).over_limit(limit as u64));
+        }
+        self.grow(bytes)
+    }
+
     /// Reserves `bytes` more for a purpose that can do without, if the pool is at most half full.
     pub(crate) fn grow_if_ample(&self, bytes: usize) -> bool {
         self.budget.held.load(Ordering::Relaxed) <= self.budget.limit() / 2 && self.grow(bytes).is_ok()
