@@ -549,6 +549,46 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "a long run: writes 1.2 GB, so build it with --release"]
+    fn deleted_long_keys_leave_the_index_of_large_tables() {
+        use std::time::{Duration, Instant};
+
+        use crate::IndexRoom;
+
+        let directory = tempfile::tempdir().unwrap();
+        let engine = DiskEngine::open(directory.path(), DiskOptions::default()).unwrap();
+        let mut rng = fastrand::Rng::with_seed(1);
+        let mut random = |first: u8, len: usize| {
+            let mut bytes = vec![first; len];
+            rng.fill(&mut bytes[1..]);
+            Bytes::from(bytes)
+        };
+        let write = |batch| engine.wait_for_room().and_then(|()| engine.commit(batch)).unwrap();
+        for first in (0..1_400_000_u32).step_by(1000) {
+            let key = |nth: u32| Bytes::from([&[2][..], &nth.to_be_bytes()].concat());
+            write((first..first + 1000).map(|nth| (key(nth), Some(random(0, 900)))).collect());
+        }
+        engine.persist().unwrap();
+        assert!(engine.disk_bytes() > 1 << 30);
+
+        engine.limit_memory(42 << 20, 24 << 20);
+        let mut live = std::collections::VecDeque::new();
+        for round in 0..100 {
+            let began = Instant::now();
+            while engine.index_size().room() == IndexRoom::Merging {
+                assert!(began.elapsed() < Duration::from_secs(60), "{:?}", engine.index_size());
+                std::thread::sleep(Duration::from_millis(10));
+            }
+            println!("round {round} waited {:?}", began.elapsed());
+            assert_eq!(engine.index_size().room(), IndexRoom::Free);
+            live.extend((0..500).map(|_| random(3, 4096)));
+            write(live.iter().rev().take(500).map(|key| (key.clone(), Some(Bytes::new()))).collect());
+            let excess = live.len().saturating_sub(2500);
+            write(live.drain(..excess).map(|key| (key, None)).collect());
+        }
+    }
+
+    #[test]
     fn layers_grow_with_the_tables_within_bounds() {
         let sizes = |cache_bytes| [0, 1 << 29, 1 << 40].map(|tables| layer_bytes(tables, cache_bytes) >> 20);
         assert_eq!([1 << 30, 16 << 20, 0].map(sizes), [[16, 32, 96], [16, 24, 24], [16, 16, 16]]);
