@@ -215,7 +215,13 @@ impl<D: Dispatcher, N: ReadAndWrite> Gate<D, N> {
     /// The caller of a request on the connection of `caller`.
     async fn identify(&self, caller: &Caller, parts: &Parts, deadline: Instant) -> Result<Caller, Failure> {
         if !self.serves(parts) {
-            return Err(Failure::not_applied(Code::Denied, "this port does not serve browsers"));
+            let reason = match console::is_from_browser(&parts.headers) {
+                true => "this port does not serve browsers",
+                false => {
+                    "this port serves only local names: use localhost or 127.0.0.1, or start with --insecure-listen"
+                }
+            };
+            return Err(Failure::not_applied(Code::Denied, reason));
         }
         let call = || Call { request_id: String::new(), deadline, trace: None };
         caller.of_request(call_path(&parts.uri), &parts.headers, call).await
