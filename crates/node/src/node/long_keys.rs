@@ -1,4 +1,4 @@
-//! Admits the writes that set long keys, whose [index](IndexSize) takes memory.
+//! Admits the writes that set long keys, whose [index](raftmap_state_disk::IndexSize) takes memory.
 //!
 //! **Invariant:** a full index holds up no other write. So a write is admitted before it takes a sequence of a shared
 //! session, or a permit.
