@@ -5,10 +5,15 @@ use std::ffi::c_long;
 use std::path::Path;
 
 use mimalloc::sys::{mi_option_allow_thp, mi_option_arena_purge_mult, mi_option_purge_delay};
+use raftmap_node::front::Allocator;
 
 /// Memory is often freed on another thread than the one that allocated it. glibc's allocator takes a lock for that.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// mimalloc returns freed memory only when more is freed after its delay. A large write frees its draft, and then only
+/// allocates, so both would be in memory at once.
+pub(super) const CONTROL: Allocator = Allocator { adapt_to, purge: || mimalloc::collect(true) };
 
 /// How long the allocator keeps freed memory. A second is faster than less, but under load it can then hold about as
 /// much again as the server uses.
@@ -29,7 +34,7 @@ pub(crate) fn adapt_to_memory() {
     }
 }
 
-pub(super) fn adapt_to(limit_bytes: usize) {
+fn adapt_to(limit_bytes: usize) {
     configure(limit_bytes, |variable| env::var_os(variable).is_some());
 }
 

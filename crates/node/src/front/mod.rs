@@ -41,7 +41,7 @@ pub use self::port::connections::connection_limit::{OWN_CONNECTIONS, counted_add
 pub use self::port::http::http_server::{Entrance, Listener};
 pub use self::port::http::http_service::{EtcdCall, HeldMemory, HttpCall, HttpPort, HttpService};
 pub use self::port::http::takeover::{Duplex, Takeover};
-pub use self::port::memory::pools::{end_snapshots_before, guard_memory};
+pub use self::port::memory::pools::{Allocator, end_snapshots_before, guard_memory};
 pub use self::port::other_protocols::ConnectionAcceptor;
 pub use self::port::other_protocols::{AcceptedConnection, Io, OverLimit, RunningRequest};
 pub use self::shared_port::SharedPort;

@@ -150,7 +150,7 @@ impl Dev {
         config.space_reserve_bytes = self.space_reserve_mib.saturating_mul(1 << 20);
         // The engine adapts to the limit of open files, so raise that first.
         let connections_max = default_connections_max(PORTS);
-        raftmap_node::front::guard_memory(|_| ()).map_err(cannot_start)?;
+        raftmap_node::front::guard_memory(super::allocator::CONTROL).map_err(cannot_start)?;
         let is_open = self.insecure_listen.is_some();
         let mut options = NodeOptions::default();
         options.hides_client_address = is_open;

@@ -87,7 +87,7 @@ async fn serve<K: Kind>(kind: &K, settings: &ServerSettings) -> Result<(), Failu
     let mut stop = tokio::spawn(Stop::listen(settings.stop_with_stdin)?.wait(timeout));
     ready_file::remove(settings.ready_file.as_deref())?;
     let connections_max = files::connections_max(settings.limits.connections_wanted(), kind.port_count());
-    raftmap_node::front::guard_memory(crate::server::allocator::adapt_to)
+    raftmap_node::front::guard_memory(crate::server::allocator::CONTROL)
         .map_err(|error| Failure::Failed(format!("cannot start a thread: {error}")))?;
     // A member that joins a cluster can wait here for the others.
     let (prepared, addresses) = tokio::select! {

@@ -55,14 +55,22 @@ pub fn end_snapshots_before(opened_before: Instant) {
     SNAPSHOTS.all().iter().for_each(|pool| pool.reclaim_older(opened_before.into()));
 }
 
-/// Keeps this process within its memory limit, from now on. Calls `adapt` with a limit that has changed. Needs a tokio
-/// runtime.
+/// The allocator of a program, which keeps freed memory for a while.
+#[derive(Clone, Copy)]
+pub struct Allocator {
+    /// Takes a memory limit that has changed.
+    pub adapt_to: fn(usize),
+    /// Returns freed memory to the system now.
+    pub purge: fn(),
+}
+
+/// Keeps this process within its memory limit, from now on. Needs a tokio runtime.
 ///
 /// This is for a process that only serves. The clients of an embedded node cannot free what its program takes.
 ///
 /// # Errors
 /// Fails if no thread can be started. The threads of the runtime may all be busy when it matters.
-pub fn guard_memory(adapt: fn(usize)) -> io::Result<()> {
+pub fn guard_memory(allocator: Allocator) -> io::Result<()> {
     let runtime = Handle::current();
     let guard = move || {
         // For what the ended responses drop.
@@ -71,7 +79,7 @@ pub fn guard_memory(adapt: fn(usize)) -> io::Result<()> {
         let mut limit_bytes = memory::limit_bytes();
         loop {
             if std::mem::replace(&mut limit_bytes, memory::limit_bytes()) != limit_bytes {
-                adapt(limit_bytes);
+                (allocator.adapt_to)(limit_bytes);
             }
             // It can fail for a while, if the process has too many open files.
             let Some(usage) = Usage::measure(limit_bytes) else {
@@ -79,6 +87,9 @@ pub fn guard_memory(adapt: fn(usize)) -> io::Result<()> {
                 continue;
             };
             let pressure = usage.pressure();
+            if pressure > Pressure::None {
+                (allocator.purge)();
+            }
             yield_to(pressure);
             if pressure > Pressure::None && logged.is_none_or(|at| at.elapsed() >= LOG_EVERY) {
                 logged = Some(Instant::now());
