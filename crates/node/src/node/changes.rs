@@ -7,7 +7,8 @@
 
 use std::time::Duration;
 
-use raftmap_state::{Answer, MapName, PackedTxn, Txn, WriteRequest};
+use bytes::Bytes;
+use raftmap_state::{Answer, MapName, Operation, PackedTxn, Txn, WriteRequest};
 
 use super::Node;
 use super::large_writes::call;
@@ -32,6 +33,16 @@ pub enum Change {
     Packed(PackedTxn),
 }
 
+impl Change {
+    fn long_keys(&self) -> Vec<Bytes> {
+        match self {
+            Self::Request(request) => request.long_keys(),
+            Self::WithResults(txn) => txn.then.iter().filter_map(Operation::long_key).collect(),
+            Self::Packed(txn) => txn.long_keys().to_vec(),
+        }
+    }
+}
+
 /// Reports `TooLarge` as not applied. Every attempt meets the same limit, so no earlier one was applied either.
 fn within_port_limits(failure: Failure) -> Failure {
     match failure.code {
@@ -54,6 +65,7 @@ impl Node {
         name: Option<&CommitName>,
         step_timeout: Duration,
     ) -> Result<Answer, Failure> {
+        self.admit_long_keys(map, change.long_keys(), None).await?;
         match (change, name) {
             (Change::Packed(txn), Some(name)) => self.commit_as(name, map, txn, step_timeout).await,
             (_, Some(_)) => unreachable!("only a packed transaction has a name"),
@@ -82,7 +94,6 @@ impl Node {
     ) -> Result<Answer, Failure> {
         self.shared.limits.check_write(request, None)?;
         let call = call(timeout);
-        self.admit_long_keys(map, request.long_keys(), call.deadline).await?;
         let bytes = u32::try_from(request.size_bytes()).unwrap_or(u32::MAX).min(REQUEST_BYTES_IN_FLIGHT_MAX);
         let _permit = if bytes < COUNTED_BYTES_MIN {
             None

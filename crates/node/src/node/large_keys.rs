@@ -31,6 +31,7 @@ impl Node {
         let mut packed = PackedTxn::default();
         txn.conditions.into_iter().for_each(|condition| packed.when(&condition));
         txn.then.into_iter().for_each(|operation| packed.then(&operation));
+        self.admit_long_keys(&map, packed.long_keys().to_vec(), Some(call.deadline)).await?;
         let commit = self.commit(&map, packed, call.deadline.saturating_duration_since(Instant::now()));
         by_deadline(call.deadline, FailureOutcome::Unknown, Box::pin(commit)).await
     }

@@ -49,7 +49,6 @@ impl Node {
         answer_bytes_max: Option<u32>,
         step_timeout: Duration,
     ) -> Result<Answer, Failure> {
-        self.admit_long_keys(map, txn.long_keys().to_vec(), Instant::now() + step_timeout).await?;
         let is_large = !self.fits_one_entry(&txn);
         let (mut commit, mut timeout) =
             (Commit { answer_bytes_max, ..txn.into_commit(map.clone())? }, step_timeout);

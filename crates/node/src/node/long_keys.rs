@@ -21,6 +21,8 @@ use crate::api::{Code, Failure};
 use crate::runtime::StateHandle;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// For clients that have no deadline. Merging a gigabyte of tables can take longer than the timeout of a request.
+const MERGE_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl Node {
     pub(super) fn index_room(&self) -> IndexRoom {
@@ -32,11 +34,12 @@ impl Node {
         &self,
         map: &MapName,
         keys: Vec<Bytes>,
-        deadline: Instant,
+        deadline: Option<Instant>,
     ) -> Result<(), Failure> {
         if keys.is_empty() {
             return Ok(());
         }
+        let deadline = deadline.unwrap_or_else(|| Instant::now() + MERGE_TIMEOUT);
         // Boxed, so that the future of other writes is small.
         Box::pin(self.wait_for_index(map.clone(), keys, deadline)).await
     }

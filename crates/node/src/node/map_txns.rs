@@ -72,7 +72,7 @@ impl Node {
             (self.guard(), Commit::of_maps(&parts, session, self.shared.limits.answer_bytes_max));
         for part in &parts {
             let long_keys = part.then.iter().filter_map(Operation::long_key).collect();
-            self.admit_long_keys(&part.map, long_keys, call.deadline).await?;
+            self.admit_long_keys(&part.map, long_keys, Some(call.deadline)).await?;
         }
         let maps = parts.into_iter().filter(|part| !part.then.is_empty()).map(|part| part.map).collect();
         commit.turn = turn.map(|id| Turn { id, step: TurnStep::End });

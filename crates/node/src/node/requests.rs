@@ -288,7 +288,7 @@ impl Node {
         guard: Option<LogIndex>,
         call: Call,
     ) -> Result<Answer, Failure> {
-        self.admit_long_keys(&write.map, write.request.long_keys(), call.deadline).await?;
+        self.admit_long_keys(&write.map, write.request.long_keys(), Some(call.deadline)).await?;
         let kind = match guard {
             _ if self.needs_staging(&write.request) => {
                 let maps = vec![write.map.clone()];

@@ -35,7 +35,7 @@ impl Node {
         };
         let (write, mut call) = self.split_write(write);
         let guard = self.guard();
-        self.admit_long_keys(&write.map, write.request.long_keys(), call.deadline).await?;
+        self.admit_long_keys(&write.map, write.request.long_keys(), Some(call.deadline)).await?;
         call.deadline = call.deadline.max(Instant::now() + wait + ATTEMPT_TIMEOUT);
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let (reply, answer) = oneshot::channel();

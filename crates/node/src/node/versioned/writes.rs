@@ -32,7 +32,7 @@ impl Node {
         self.shared.limits.check_versioned(&request)?;
         let write = versioned::Write { request, history_seconds: self.shared.versioned.history_seconds };
         let request = WriteRequest::Versioned(Box::new(write));
-        self.admit_long_keys(&MapName::versioned(), request.long_keys(), call.deadline).await?;
+        self.admit_long_keys(&MapName::versioned(), request.long_keys(), Some(call.deadline)).await?;
         match self.write_once(&MapName::default(), &request, guard, call).await? {
             Answer::Versioned(answer) => Ok(*answer),
             other => unreachable!("the result of a write to the versioned map is {other:?}"),
