@@ -8,6 +8,8 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use raftmap_redis_data::refusal::Refusal;
 
+use crate::host::limit_bytes;
+
 /// All clients together may hold this fraction of the memory.
 const MEMORY_DIVISOR: usize = 16;
 /// Clients that hold no more than this get half as much again, so that the others cannot lock them out.
@@ -23,21 +25,17 @@ pub(crate) struct Lasting {
     bytes: AtomicUsize,
     /// What all holders of the port have.
     total_bytes: Arc<AtomicUsize>,
-    bytes_max: usize,
 }
 
 impl Lasting {
-    pub(crate) fn new(total_bytes: &Arc<AtomicUsize>, memory_bytes: usize) -> Self {
-        Self {
-            bytes: 0.into(),
-            total_bytes: Arc::clone(total_bytes),
-            bytes_max: memory_bytes / MEMORY_DIVISOR,
-        }
+    pub(crate) fn new(total_bytes: &Arc<AtomicUsize>) -> Self {
+        Self { bytes: 0.into(), total_bytes: Arc::clone(total_bytes) }
     }
 
     /// Adds `bytes` for a client that then holds `client_bytes`.
     pub(crate) fn grow(&self, bytes: usize, client_bytes: usize) -> Result<(), Refusal> {
-        let limit = self.bytes_max + if client_bytes <= SMALL_BYTES_MAX { self.bytes_max / 2 } else { 0 };
+        let bytes_max = limit_bytes() / MEMORY_DIVISOR;
+        let limit = bytes_max + if client_bytes <= SMALL_BYTES_MAX { bytes_max / 2 } else { 0 };
         let within = |total: usize| Some(total + bytes).filter(|total| bytes == 0 || *total <= limit);
         self.total_bytes.try_update(Ordering::Relaxed, Ordering::Relaxed, within).map_err(|_| FULL)?;
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
@@ -62,10 +60,10 @@ mod tests {
 
     #[test]
     fn a_large_holder_leaves_room_for_small_ones() {
-        let total = Arc::default();
-        let [large, small] = [(); 2].map(|()| Lasting::new(&total, 16 << 20));
-        assert_eq!([1 << 20, 1].map(|bytes| large.grow(bytes, 1 << 20).is_ok()), [true, false]);
-        assert_eq!([1 << 19, 1].map(|bytes| small.grow(bytes, 100).is_ok()), [true, false]);
+        let (total, bytes_max) = (Arc::default(), limit_bytes() / MEMORY_DIVISOR);
+        let [large, small] = [(); 2].map(|()| Lasting::new(&total));
+        assert_eq!([bytes_max, 1].map(|bytes| large.grow(bytes, 1 << 20).is_ok()), [true, false]);
+        assert_eq!([bytes_max / 2, 1].map(|bytes| small.grow(bytes, 100).is_ok()), [true, false]);
         large.shrink_to(7);
         drop(small);
         assert_eq!(total.load(Ordering::Relaxed), 7);

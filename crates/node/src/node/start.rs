@@ -21,7 +21,7 @@ use super::opened::{Opened, cluster_name};
 use super::reads::Reads;
 use super::requests::BLOCKING_MAX;
 use super::versioned::{Feed, Versioned};
-use super::waits::waiting_max;
+use super::waits::WAITING_MAX;
 use super::watches::Watches;
 use super::{
     Life, Node, NodeConfig, NodeOptions, Shared, StartFailure, Started, redis_servers, start_on_own_thread,
@@ -193,7 +193,7 @@ fn connect(
         watches: Watches::new(worker.machine().reader().changed_keys()),
         reads: Arc::new(Reads::new(runtimes.peers())),
         blocking_permits: Arc::new(Semaphore::new(BLOCKING_MAX)),
-        wait_permits: Semaphore::new(waiting_max()),
+        wait_permits: Semaphore::new(WAITING_MAX),
         peers: Arc::new(peers),
         runtimes,
         life,

@@ -17,9 +17,12 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval of checks that this server can reach the leader, and that the leader can reach a majority.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(1800);
 
-/// Maximum number of waiting transactions on a server. Each takes 12 KiB.
-pub(super) fn waiting_max() -> usize {
-    (crate::memory::limit_bytes() >> 18).clamp(2048, 16_384)
+/// Maximum number of waiting transactions on a server with ample memory.
+pub(super) const WAITING_MAX: usize = 16_384;
+
+/// The same with the current memory. Each takes 12 KiB.
+fn waiting_max() -> usize {
+    (crate::memory::limit_bytes() >> 18).clamp(2048, WAITING_MAX)
 }
 
 impl Node {
@@ -29,8 +32,10 @@ impl Node {
         write: Checked<WriteInput>,
         wait: Duration,
     ) -> Result<Answer, Failure> {
-        let Ok(_permit) = self.shared.wait_permits.try_acquire() else {
-            let reason = "this server has reached its limit of waiting requests, which follows this server's memory; retry later";
+        let permits = &self.shared.wait_permits;
+        let is_within_limit = |_: &_| WAITING_MAX - permits.available_permits() <= waiting_max();
+        let Some(_permit) = permits.try_acquire().ok().filter(is_within_limit) else {
+            let reason = "this server's memory allows no more waiting requests; retry later";
             return Err(Failure::not_applied(Code::Overloaded, reason).over_limit(waiting_max() as u64));
         };
         let (write, mut call) = self.split_write(write);
@@ -77,7 +82,7 @@ mod tests {
 
     /// The number of waiting requests.
     fn waiting(node: &Node) -> usize {
-        waiting_max() - node.shared.wait_permits.available_permits()
+        WAITING_MAX - node.shared.wait_permits.available_permits()
     }
 
     /// Deletes the key `job` once it has this value.

@@ -92,6 +92,8 @@ impl Connection<'_> {
             }
             replies.push(self.confirmation(pushes(kind).subscribe, kind, Reply::Bulk(topic.name)));
         }
+        // The command may have repeated a name.
+        self.topics_memory.shrink_to(self.topics.bytes());
         self.announce(added);
         Ok(Reply::Multiple(replies))
     }

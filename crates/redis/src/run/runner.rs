@@ -102,10 +102,9 @@ impl Job {
 impl Runner {
     pub(crate) fn new(server: Arc<Server>, databases: Databases, relay: Arc<Relay>, limits: Limits) -> Self {
         let lasting_bytes = Arc::default();
-        let lasting = || Lasting::new(&lasting_bytes, limits.memory_bytes);
         let new = |_| OfDatabase {
             lanes: Mutex::new(Lanes::new()),
-            waiters: SharedWaiters::new(lasting()),
+            waiters: SharedWaiters::new(Lasting::new(&lasting_bytes)),
             watched: WatchedKeys::default(),
         };
         Self {
@@ -127,7 +126,7 @@ impl Runner {
 
     /// An empty share of the memory for waits and subscriptions.
     pub(crate) fn lasting(&self) -> Lasting {
-        Lasting::new(&self.lasting_bytes, self.limits.memory_bytes)
+        Lasting::new(&self.lasting_bytes)
     }
 
     pub(super) fn of(&self, database: usize) -> &OfDatabase {
