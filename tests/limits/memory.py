@@ -3,14 +3,15 @@
 import asyncio
 import os
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from functools import partial
+from http.client import HTTPConnection
 from itertools import chain
 
 from bystander.clock import PATIENCE_S
 from bystander.resp import Command, encoded
 
-from .clients import refusal_of
+from .clients import HOME, refusal_of
 from .crowd import (
     CONNECTIONS,
     CONNECTIONS_MAX,
@@ -81,6 +82,21 @@ async def _empty_entries(port: str, method: str, field: str, stage: Stage) -> No
         stage.expect(error, f"{stage.note} are accepted")
         stage.expect("::" not in error, f"the error names a setting that users cannot reach: {error}")
     _expect_fifth_free(stage)
+
+
+async def _empty_json_entries(port: str, path: str, field: str, stage: Stage) -> None:
+    body = b'{"%b":[%b{}]}' % (field.encode(), b"{}," * 2_500_000)
+    before_mib = stage.host.peak_mib()
+
+    def post() -> str:
+        with closing(HTTPConnection(HOME, getattr(stage.host.ports, port), timeout=PATIENCE_S)) as connection:
+            connection.request("POST", path, body, {"content-type": "application/json"})
+            return connection.getresponse().read().decode()
+
+    reply = await asyncio.to_thread(post)
+    stage.note = f"{len(body)} bytes, which take {(grown_mib := stage.host.peak_mib() - before_mib):.0f} MiB"
+    stage.expect("too many" in reply, f"the error does not name the cause: {reply[:200]}")
+    stage.expect(grown_mib < 64, f"the server decodes {stage.note}")
 
 
 def _expect_fifth_free(stage: Stage) -> None:
@@ -172,3 +188,6 @@ def trials() -> Iterator[Trial]:
     pool = "requests and responses, for the client port and for the etcd port"
     for port, method, field in [("own", "Map/Put", "entries"), ("etcd", "etcdserverpb.KV/Txn", "success")]:
         yield Trial(pool, RULE, f"empty entries on the port {port}", partial(_empty_entries, port, method, field))
+    for port, path, field in [("own", "/raftmap.v1.Map/Put", "entries"), ("etcd", "/v3/kv/txn", "success")]:
+        run = partial(_empty_json_entries, port, path, field)
+        yield Trial(pool, RULE, f"empty entries in JSON on the port {port}", run)

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use raftmap_node::api::Failure;
+use raftmap_node::api::{Code, Failure};
 use raftmap_node::users::MapRights;
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::versioned::{self, Compare, Keys, Put, Query, TxnOutcome};
@@ -102,7 +102,10 @@ impl Operation {
             || parts.range_compares > ranges_max
             || parts.range_reads > ranges_max.saturating_mul(2)
         {
-            return Err(error::TOO_MANY_OPERATIONS);
+            // As a failure, it is counted.
+            return Err(Failure::not_applied(Code::TooLarge, "too many operations")
+                .in_field("operations")
+                .into());
         }
         max_txn_ops.map_or(Ok(()), |max| self.check_branches(max))
     }

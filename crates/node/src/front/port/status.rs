@@ -57,6 +57,12 @@ pub(crate) fn error(failure: &Failure) -> ConnectError {
         .with_detail(ErrorDetail::from_message(FAILURE_TYPE, &message(failure)))
 }
 
+/// The failure of a request whose operations are too many to decode and count.
+pub(crate) fn too_many_operations() -> Failure {
+    let reason = "the request has too many keys, conditions and operations (--operations-max)";
+    Failure::not_applied(Code::TooLarge, reason).in_field("operations")
+}
+
 /// Adds a detail to a status that has none. Such a status comes from `connectrpc` itself, which could not decode the
 /// request. Nothing was applied.
 pub(crate) fn with_detail(error: ConnectError) -> ConnectError {
@@ -65,8 +71,7 @@ pub(crate) fn with_detail(error: ConnectError) -> ConnectError {
     }
     // Its own text advises a setting of the library.
     if error.message.as_ref().is_some_and(|message| message.contains("with_element_memory_limit")) {
-        let reason = "the request has too many keys, conditions and operations (--operations-max)";
-        return self::error(&Failure::not_applied(Code::TooLarge, reason));
+        return self::error(&too_many_operations());
     }
     let code = match error.code {
         ErrorCode::InvalidArgument => Code::Invalid,

@@ -144,7 +144,10 @@ impl<D: Dispatcher, N: ReadAndWrite> Gate<D, N> {
         let identity =
             if call_path(&parts.uri) == MEMBERS { self.cluster.report(deadline).await } else { None };
         parts.extensions.insert(Admitted { caller, rights, deadline, share: Arc::clone(&share) });
-        let limits = self.sizes.of_call(call_path(&parts.uri), protocol).of_streams();
+        let limits = self
+            .sizes
+            .of_call(call_path(&parts.uri), protocol)
+            .of_streams(method.kind == MethodKind::BidiStreaming);
         let unary = message.as_ref().zip(protocol).filter(|_| method.kind == MethodKind::Unary);
         let mut response =
             match unary.and_then(|(message, protocol)| UnaryCall::of(&parts, protocol, message)) {

@@ -15,6 +15,7 @@ use tokio::time::{timeout, timeout_at};
 use super::encoded::SizeLimit;
 use crate::api::{Code, Failure};
 use crate::front::port::memory::budget::Reservation;
+use crate::front::port::status::too_many_operations;
 
 /// In gRPC and Connect streams, each message has a prefix of five bytes: flags, and the length as a big-endian u32.
 const PREFIX_BYTES: usize = 5;
@@ -45,7 +46,12 @@ pub(crate) async fn take(
         InvalidRequest::TooLarge { field: "request", actual, limit: limit.stated_bytes as u64, unit: "bytes" }
             .into()
     };
-    take_within(body, framed, limit.encoded_bytes, too_large, share).await
+    let message = take_within(body, framed, limit.encoded_bytes, too_large, share).await?;
+    if limit.has_too_many_items(&message) {
+        share.shrink(message.len());
+        return Err(too_many_operations());
+    }
+    Ok(message)
 }
 
 /// Like [`take`], with a failure of the caller's choice for a message of more than `bytes_max`.

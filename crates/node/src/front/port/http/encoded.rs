@@ -14,6 +14,12 @@ const TEXT_ITEM_BYTES: usize = 256;
 /// Encoded size of a request besides its items: ID, session, and the frame in a pipeline.
 const BASE_BYTES: usize = 2 << 10;
 
+/// The most that an item takes when it is decoded, and the most commas that it has in JSON.
+const DECODED_ITEM_BYTES: usize = 512;
+const ITEM_COMMAS: usize = 8;
+/// The items that a request may have besides its operations, such as its ranges.
+const OTHER_ITEMS: usize = 8 << 10;
+
 const COMMIT: &str = "raftmap.v1.LargeKeys/Commit";
 
 /// Maximum sizes of requests, in bytes.
@@ -24,6 +30,7 @@ pub(crate) struct EncodedSizes {
     keys_and_values: usize,
     /// The same for imports.
     imported: usize,
+    items: usize,
 }
 
 /// Size limit of one message.
@@ -33,6 +40,9 @@ pub(crate) struct SizeLimit {
     pub(crate) encoded_bytes: usize,
     /// The limit that errors mention.
     pub(crate) stated_bytes: usize,
+    /// An empty item is tiny, but decoding a million of them would hold up all clients of the thread.
+    items: usize,
+    is_text: bool,
 }
 
 impl EncodedSizes {
@@ -46,6 +56,7 @@ impl EncodedSizes {
             text: base64.saturating_add(items(TEXT_ITEM_BYTES)),
             keys_and_values,
             imported: limits.of_imports().request_bytes_max,
+            items: limits.operations_max.saturating_add(OTHER_ITEMS),
         }
     }
 
@@ -60,6 +71,7 @@ impl EncodedSizes {
             return SizeLimit {
                 encoded_bytes: self.imported.saturating_add(BASE_BYTES),
                 stated_bytes: self.imported,
+                ..self.of(protocol)
             };
         }
         self.of(protocol)
@@ -68,7 +80,12 @@ impl EncodedSizes {
     /// The limit for a request in protobuf, or else in JSON.
     pub(crate) fn of_format(&self, is_binary: bool) -> SizeLimit {
         let encoded_bytes = if is_binary { self.binary } else { self.text };
-        SizeLimit { encoded_bytes, stated_bytes: self.keys_and_values }
+        SizeLimit {
+            encoded_bytes,
+            stated_bytes: self.keys_and_values,
+            items: self.items,
+            is_text: !is_binary,
+        }
     }
 }
 
@@ -79,15 +96,27 @@ fn is_binary(protocol: Option<RequestProtocol>) -> bool {
 impl SizeLimit {
     /// The limit for a message without keys and values.
     pub(crate) fn exact(bytes: usize) -> Self {
-        Self { encoded_bytes: bytes, stated_bytes: bytes }
+        Self { encoded_bytes: bytes, stated_bytes: bytes, items: bytes, is_text: false }
     }
 
-    /// Converts the limit for `connectrpc`, which reads the messages of streams itself.
-    pub(crate) fn of_streams(self) -> Limits {
+    /// Whether a message in JSON has more items than any valid one. Keys and values are in base64, which has no commas.
+    pub(crate) fn has_too_many_items(self, message: &[u8]) -> bool {
+        let commas_max = self.items.saturating_mul(ITEM_COMMAS);
+        self.is_text
+            && message.len() > commas_max
+            && message.iter().filter(|byte| **byte == b',').nth(commas_max).is_some()
+    }
+
+    /// Converts the limit for `connectrpc`, which reads the messages of streams itself. A message of a pipeline has
+    /// several requests.
+    pub(crate) fn of_streams(self, is_pipeline: bool) -> Limits {
         let bytes_max = self.encoded_bytes;
         // A body also contains the prefixes of its messages.
         let body_bytes_max = bytes_max.saturating_add(BASE_BYTES);
-        Limits::default().with_max_request_body_size(body_bytes_max).with_max_message_size(bytes_max)
+        let limits =
+            Limits::default().with_max_request_body_size(body_bytes_max).with_max_message_size(bytes_max);
+        let least_bytes = if is_pipeline { limits.element_memory_limit() } else { 0 };
+        limits.with_element_memory_limit(self.items.saturating_mul(DECODED_ITEM_BYTES).max(least_bytes))
     }
 }
 
