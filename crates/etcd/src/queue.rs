@@ -19,6 +19,8 @@ use crate::lease;
 
 /// The time to live of the lease for a client that names none, as in etcd.
 const TTL_SECONDS: i64 = 60;
+/// How far [`Queue::joined_just_before`] looks back.
+const RECENT_REVISIONS: i64 = 8;
 
 /// The keys of one name.
 #[derive(Clone)]
@@ -127,7 +129,7 @@ impl Queue {
         let mut waiting =
             tokio::spawn(Waiting::start(Arc::clone(call), put)).await.unwrap_or(Err(error::STOPPED))?;
         let holder = tokio::select! {
-            holder = self.wait_until_first(call, &key) => holder?,
+            holder = self.wait_until_first(call, &key, waiting.created) => holder?,
             error = call.interrupted() => return Err(error),
         };
         call.check(may_write)?;
@@ -135,8 +137,33 @@ impl Queue {
         holder.ok_or(Error::new(Status::Unknown, expired))
     }
 
+    /// The key that was set last, if that was shortly before a revision. So clients that join in a crowd find one ahead
+    /// of them without reading the whole queue.
+    async fn joined_just_before(&self, call: &Call, revision: i64) -> Result<Option<KeyValue>, Error> {
+        // A follower responds to a write before it has applied it.
+        drop(call.view(false).await?);
+        let (node, first) = (&call.shared.node, (revision - RECENT_REVISIONS).max(1));
+        node.latest_watched_revision().await?;
+        let page = node.watch_versioned(Watcher::new(self.keys(), first))?.read(revision - 1).await?;
+        let Page::Events(mut events) = page else { return Ok(None) };
+        Ok(events.pop().filter(|last| !last.is_deletion()).map(|last| last.current))
+    }
+
     /// `None`: the key is gone.
-    async fn wait_until_first(&self, call: &Call, key: &Bytes) -> Result<Option<Holder>, Error> {
+    async fn wait_until_first(
+        &self,
+        call: &Call,
+        key: &Bytes,
+        created: Option<i64>,
+    ) -> Result<Option<Holder>, Error> {
+        if let Some(created) = created
+            && let Some(before) = self.joined_just_before(call, created).await?
+        {
+            tokio::select! {
+                deleted = wait_for_deletion(call, before.key, before.mod_revision) => deleted?,
+                deleted = wait_for_deletion(call, key.clone(), created) => deleted?,
+            }
+        }
         loop {
             let (view, keys, own_key) = (call.view(false).await?, self.keys(), key.clone());
             let read = move |view: &VersionedView| {
