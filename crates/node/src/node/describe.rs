@@ -72,10 +72,8 @@ impl Node {
         let alarm = (probe == Probe::Healthy && lacks_space).then(|| "ALARM NOSPACE".to_owned());
         self.unready_reason_of(&status).or(alarm).map_or(Ok(()), Err)?;
         if probe == Probe::Rejoined {
-            if status.raft.damaged {
-                return Err("it cannot vote until it has recovered its log from the leader".to_owned());
-            }
-            return Box::pin(self.shared.rejoining.check(self, &self.shared.peers)).await;
+            return Box::pin(self.shared.rejoining.check(self, &self.shared.peers, status.raft.damaged))
+                .await;
         }
         Ok(())
     }

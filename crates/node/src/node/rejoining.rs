@@ -17,14 +17,22 @@ pub(super) struct Rejoining {
 }
 
 impl Rejoining {
-    /// Succeeds if, since its start, this server has reached itself at its peer address, and has caught up.
-    pub(super) async fn check(&self, node: &impl ReadAndWrite, peers: &Peers) -> Result<(), String> {
+    /// Succeeds if, since its start, this server has reached itself at its peer address, and has caught up and could vote.
+    pub(super) async fn check(
+        &self,
+        node: &impl ReadAndWrite,
+        peers: &Peers,
+        is_damaged: bool,
+    ) -> Result<(), String> {
         let Self { is_found, has_caught_up } = self;
         if !is_found.load(Ordering::Relaxed) {
             peers.contacts().find_self().await?;
             is_found.store(true, Ordering::Relaxed);
         }
         if !has_caught_up.load(Ordering::Relaxed) {
+            if is_damaged {
+                return Err("it cannot vote until it has recovered its log from the leader".to_owned());
+            }
             let call = Call { request_id: String::new(), deadline: Instant::now() + LAG_MAX, trace: None };
             let read = node.confirm_read(call).await;
             read.map_err(|failure| format!("it has not caught up with the leader yet: {}", failure.reason))?;
