@@ -330,6 +330,12 @@ fn reported_problem(member: &MemberView, view: &ClusterView) -> Option<String> {
         // Another note already says so.
         return None;
     }
+    let (voters, _) = view.voters();
+    let damaged = view.members.iter().filter(|member| member.votes && member.damaged()).count();
+    if own.is_some() && view.leader.is_none() && damaged > 0 && 2 * damaged >= voters {
+        // The server itself only knows that enough others are connected.
+        return Some(format!("no leader can be elected: {damaged} of {voters} voters have a damaged log"));
+    }
     if let Some(own) = own.filter(|own| !own.problem.is_empty()) {
         return Some(own.problem.clone());
     }
@@ -428,6 +434,26 @@ mod tests {
         assert_eq!(headline(State::FOLLOWER, &[]), "leader unknown: only followers answered");
         assert_eq!(headline(State::FOLLOWER, &[1]), "no leader");
         assert_eq!(headline(State::PRE_CANDIDATE, &[]), "no leader");
+    }
+
+    #[test]
+    fn damaged_voters_that_prevent_an_election_are_named() {
+        let note_of_first = |damaged_from| {
+            let voter = |id| {
+                let own = MemberStatus {
+                    damaged: id >= damaged_from,
+                    problem: "an election".to_owned(),
+                    ..status(id, State::FOLLOWER, 7)
+                };
+                MemberView { votes: true, ..member(id, Some(own), None) }
+            };
+            let view = ClusterView { members: (1..=3).map(voter).collect(), ..ClusterView::default() };
+            notes(&view.members[0], &view).join("; ")
+        };
+        assert_eq!(
+            [3, 2].map(note_of_first),
+            ["an election", "no leader can be elected: 2 of 3 voters have a damaged log"]
+        );
     }
 
     #[test]
