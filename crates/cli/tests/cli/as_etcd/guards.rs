@@ -128,7 +128,10 @@ fn a_quota_stops_puts_until_keys_are_deleted_and_compacted() {
     member.refuses("", "kv/txn", &nested, NO_SPACE);
     member.refuses("", "lease/grant", &json!({ "TTL": 600 }), NO_SPACE);
     assert_eq!(member.call("maintenance/alarm", &json!({}))["alarms"][0]["alarm"], "NOSPACE");
-    assert_eq!(member.call("maintenance/status", &json!({}))["dbSizeQuota"], QUOTA.to_string());
+    let status = member.call("maintenance/status", &json!({}));
+    assert_eq!(status["dbSizeQuota"], QUOTA.to_string());
+    let alarm = format!("memberID:{} alarm:NOSPACE", status["header"]["member_id"].as_str().unwrap());
+    assert!(status["errors"][0].as_str().unwrap().starts_with(&alarm), "{status}");
     member.wait_for_log("delete keys and run `etcdctl compact`");
     assert_eq!(member.call("lease/keepalive", &json!({ "ID": lease["ID"] }))["result"]["TTL"], "600");
 
