@@ -161,8 +161,8 @@ fn snapshots_of_any_age_return_exactly_their_rows() {
                 };
             }
             if seed == 0 && step % 80 == 79 {
-                // This makes the batch a layer of its own.
-                batch.push((key(u32::MAX), Some(vec![0; 32 << 20].into())));
+                // This makes the batch a layer of its own. As the first row, it shares no block with those that are read.
+                batch.insert(0, (Bytes::from_static(&[2]), Some(vec![0; 32 << 20].into())));
             }
             store.engine.commit(batch).unwrap();
             if rng.u8(..40) == 0 {
