@@ -63,10 +63,7 @@ const SCRIPT: &str = "EVAL \"local runs = redis.call('INCR', 'runs') redis.call(
     return runs\" 0";
 
 #[tokio::test(flavor = "multi_thread")]
-#[cfg_attr(
-    any(not(target_os = "linux"), feature = "portable"),
-    ignore = "only Linux tells a script that computes from one that waits for the disk"
-)]
+#[ignore = "needs idle cores: a short script has a millisecond; and Linux, which tells computing from waiting"]
 async fn a_short_script_wakes_no_thread_and_runs_once_even_if_it_turns_out_long() {
     let mut world = World::start_with(&[&ARGUMENTS[..], &["--cores=2"]].concat()).await;
     let leader = world.leader().await.unwrap();

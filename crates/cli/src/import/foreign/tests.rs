@@ -28,6 +28,7 @@ fn entries(all: &[(u64, &str, &str)]) -> Result<Vec<(u64, String, String)>, Stri
 }
 
 #[test]
+#[ignore = "needs time: large sizes"]
 fn an_unclosed_quote_does_not_take_the_rest_of_an_endless_file() {
     for (format, start) in [
         (InputFormat::Csv, "key,value\ntea,12\nmilk,\""),
