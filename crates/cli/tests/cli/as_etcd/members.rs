@@ -267,7 +267,7 @@ fn a_copy_of_the_only_member_is_forced_into_a_separate_cluster_at_the_same_urls(
 #[test]
 fn a_follower_removes_the_leader() {
     let folder = tempfile::tempdir().unwrap();
-    let mut members = cluster::<3>(folder.path(), "http");
+    let mut members = cluster_for_failover::<3>(folder.path());
     start_all(&mut members);
     let leader = members[0].call("maintenance/status", &json!({}))["leader"].clone();
     let follower = members.iter().find(|member| member.id() != leader).unwrap();
