@@ -42,6 +42,8 @@ def main() -> int:
     if os.geteuid():
         parser.error("control groups need root")
     # A trial that is interrupted removes its control groups.
+    # A shell starts a job in the background with SIGINT ignored.
+    signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGTERM, lambda *_: signal.raise_signal(signal.SIGINT))
     program = options.program.resolve()
     trials = [trial for part in (turnover, refusals, sizes, memory, scans) for trial in part.trials()]

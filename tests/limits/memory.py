@@ -163,7 +163,9 @@ def _requests(mib: int) -> Iterator[tuple[str, str, Request, int]]:
             # The elements of a collection are no keys, so only the memory limits their number.
             count = keys * {"MSET": 1, "ZADD": 2}.get(name, 5)
             yield "redis-write-keys-max", f"{name} of short words", _command(start, pattern, 8), count
-        yield "redis-write-bytes-max", name, _command(start, pattern, MIB - 100), written_mib
+        # Keys cannot be that long.
+        large = "N #" if name == "MSET" else pattern
+        yield "redis-write-bytes-max", name, _command(start, large, MIB - 100), written_mib
     multi = _redis(lambda count: [["MULTI"], *([b"SET", b"%032d" % n, b"%032d" % n] for n in range(count)), ["EXEC"]])
     yield "redis-write-keys-max", "MULTI", multi, keys
     expiring = "redis.call('set', ('k'):rep(54) .. n, ('v'):rep(50), 'ex', 86400)"
